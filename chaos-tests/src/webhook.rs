@@ -47,17 +47,28 @@ impl Webhook {
 
     /// Like [`Webhook::validate`], but also returns whether the node reports that no quorum confirmed the policy.
     pub async fn ask(&self, review: &Value) -> Result<(Decision, bool)> {
-        let request = self.http.post(format!("{}/validate-image", self.url)).json(review);
-        let reply = request.send().await.context("send a review")?;
-        ensure!(reply.status() == 200, "a review is answered {}", reply.status());
-        let answer: Value = reply.json().await.context("read an answer")?;
-        let response = &answer["response"];
-        ensure!(response["uid"] == review["request"]["uid"], "an answer to another review: {answer}");
+        let response = self.post("validate-image", review).await?;
         let verdict = match (response["allowed"].as_bool(), response["status"]["message"].as_str()) {
             (Some(true), _) => Decision::Allowed,
             (Some(false), Some(message)) => Decision::Denied(message.to_owned()),
-            _ => anyhow::bail!("no verdict: {answer}"),
+            _ => anyhow::bail!("no verdict: {response}"),
         };
         Ok((verdict, response["auditAnnotations"]["policy-age"].is_string()))
+    }
+
+    /// Sends a review to the webhook at `path`, and returns the `response` field.
+    ///
+    /// # Errors
+    /// There is no valid response to this review.
+    pub async fn post(&self, path: &str, review: &Value) -> Result<Value> {
+        let request = self.http.post(format!("{}/{path}", self.url)).json(review);
+        let reply = request.send().await.context("send a review")?;
+        ensure!(reply.status() == 200, "a review is answered {}", reply.status());
+        let mut answer: Value = reply.json().await.context("read an answer")?;
+        ensure!(
+            answer["response"]["uid"] == review["request"]["uid"],
+            "an answer to another review: {answer}"
+        );
+        Ok(answer["response"].take())
     }
 }

@@ -23,6 +23,8 @@ pub(super) struct PendingReview<'a> {
     pub(super) uid: &'a str,
     pub(super) request: &'a AdmissionRequest,
     pub(super) images: &'a [PodImage],
+    /// Whether the object is a Pod, and not a template.
+    pub(super) is_pod: bool,
     /// The time allowed for fact lookups.
     pub(super) lookup_timeout: Duration,
 }

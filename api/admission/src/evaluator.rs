@@ -7,17 +7,22 @@
 use std::collections::BTreeSet;
 
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 use tokio::time::Instant;
+use trow_api_oci::cooldown::{Consumer, Use};
 use trow_api_policy::image_policy::{
     DecidedBy, Decision, EffectivePolicy, Fact, Facts, Policy, RequiredFacts, Scope, Verdict,
 };
 use trow_api_spec::{ImageName, Repository};
 use trow_raft_state::StateError;
+use trow_raft_types::Digest;
 
+use crate::admitted::AdmittedImage;
 use crate::current_policy::ActivePolicy;
-use crate::facts::FactSources;
+use crate::facts::{FactSources, Tenant, look_up};
 use crate::image_names::{ImageNameResolver, ResolvedImage};
 use crate::images::PodImage;
+use crate::mutate::mutates;
 use crate::signature::Purpose;
 
 /// Maximum number of images per review whose facts are looked up concurrently.
@@ -37,6 +42,11 @@ pub(super) struct ReviewContext<'a> {
     pub(super) scope: &'a Scope<'a>,
     /// Additional hostnames of this registry that are not in the configuration.
     pub(super) other_hosts: &'a [String],
+    pub(super) namespace: &'a str,
+    /// Whether the images are those of a Pod, which mutation has already seen.
+    pub(super) is_pod: bool,
+    /// Collects the upstream images that the review allows.
+    pub(super) admitted: &'a Mutex<Vec<AdmittedImage>>,
     pub(super) purpose: Purpose,
     /// Whether the requester is one of Kubernetes' workload controllers.
     pub(super) is_from_controller: bool,
@@ -68,19 +78,26 @@ impl ImageEvaluator {
         context: ReviewContext<'_>,
         text: &str,
     ) -> Decision {
-        let ReviewContext { active: in_force, other_hosts, purpose, deadline, .. } = context;
+        let ReviewContext { active: in_force, other_hosts, purpose, deadline, namespace, .. } = context;
         let (written, image) = match self.names.parse(text, other_hosts) {
             Ok(resolved) => resolved,
             Err(invalid) => return policy.decide_invalid_reference(&invalid),
         };
         let (mut admitted, required) = decide_by_names(policy, &image);
+        let tenant = Tenant { namespace, enforced: policy.enforced_release_age(&image.name) };
+        let pinned = if required.is_empty() { None } else { self.as_pinned(context, &image).await };
+        let (target, mut age) = (pinned.as_ref().unwrap_or(&image), None);
         // All names refer to the same image, so names with equal requirements can share their facts.
         let mut found: Option<(&RequiredFacts, Facts)> = None;
         for (name, needs) in &required {
             let mut facts = match found.take().filter(|(of, _)| *of == needs) {
                 Some((_, facts)) => facts,
-                None => self.sources.find(purpose, &image, in_force, needs, deadline).await,
+                None => self.sources.find(purpose, target, in_force, needs, tenant, deadline).await,
             };
+            self.accept_pinned(context, &image, &mut facts).await;
+            if let (Fact::Known(Some(found)), Some(minimum)) = (&facts.release_age, needs.release_age) {
+                age = Some((found.digest, minimum));
+            }
             facts.scan.is_from_controller = context.is_from_controller;
             let decision = decide_with_facts(policy, &image, name, &mut facts);
             // A denial that only warns must not hide an enforced one for another name.
@@ -91,8 +108,75 @@ impl ImageEvaluator {
             }
             found = Some((needs, facts));
         }
+        if let Some((digest, minimum)) = age.filter(|_| admitted.verdict == Verdict::Allow) {
+            admitted.warnings.extend(self.sources.held_back_warnings(target, digest, tenant, minimum).await);
+        }
         admitted.warnings.dedup();
+        context.admitted.lock().extend(self.admission(&image, age.map(|(digest, _)| digest), tenant));
         with_written_name(admitted, &written)
+    }
+
+    /// Returns an upstream image with the digest that mutation will add, if a minimum release age affects that digest.
+    pub(super) async fn as_pinned(
+        &self,
+        context: ReviewContext<'_>,
+        image: &ResolvedImage,
+    ) -> Option<ResolvedImage> {
+        if context.is_pod || image.name.digest.is_some() {
+            return None;
+        }
+        let name =
+            ImageName { digest: Some(self.digest_by_age(context, image).await?), ..image.name.clone() };
+        Some(ResolvedImage { name, ..image.clone() })
+    }
+
+    /// Returns the digest that mutation adds to the image's tag, if a minimum release age affects it.
+    async fn digest_by_age(&self, context: ReviewContext<'_>, image: &ResolvedImage) -> Option<Digest> {
+        let policy = &context.active.policy;
+        let applies = policy.mutate().tag_to_digest
+            && matches!(image.repository, Some(Repository::Upstream(_)))
+            && !policy.release_age_anywhere(&image.name).is_zero()
+            && context.scope.possible().any(|section| mutates(section, image));
+        let digest = self.sources.pinned_digest(image, policy, (context.namespace, context.scope));
+        if let Fact::Known(digest) = look_up(applies, context.deadline, digest).await { digest } else { None }
+    }
+
+    /// Lets `resolves` accept the digest that mutation adds in this namespace, even if pulls of the tag get another.
+    async fn accept_pinned(&self, context: ReviewContext<'_>, image: &ResolvedImage, facts: &mut Facts) {
+        if let (Fact::Known(Some(pulled)), Some(written)) = (&facts.digest, image.name.digest)
+            && *pulled != written
+        {
+            let by_tag =
+                ResolvedImage { name: ImageName { digest: None, ..image.name.clone() }, ..image.clone() };
+            if self.digest_by_age(context, &by_tag).await == Some(written) {
+                facts.digest = Fact::Known(Some(written));
+            }
+        }
+    }
+
+    /// Describes the admission of an upstream image, if its digest is known. `checked` is the one whose age was checked.
+    fn admission(
+        &self,
+        image: &ResolvedImage,
+        checked: Option<Digest>,
+        tenant: Tenant<'_>,
+    ) -> Option<AdmittedImage> {
+        let (Some(Repository::Upstream(name)), tag) = (&image.repository, image.name.tag.clone()) else {
+            return None;
+        };
+        let cached =
+            || self.sources.metadata.local().tag(name.as_stored(), tag.as_ref()?).ok()?.map(|row| row.digest);
+        let digest = checked.or(image.name.digest).or_else(cached)?;
+        if tenant.enforced.is_zero() {
+            return Some(AdmittedImage { name: name.clone(), tag, digest, how: Use::Unenforced });
+        }
+        // One view must show both, or an approval that was just revoked would leave the digest allowed.
+        let how = self.sources.releases(name, |it| {
+            let age = it.age(digest, Consumer::Namespace(tenant.namespace, tenant.enforced))?;
+            let after_revocation = it.inherited(digest)?.revoked_at;
+            Ok(age.satisfies(tenant.enforced).then_some(Use::Enforced { after_revocation }))
+        });
+        Some(AdmittedImage { name: name.clone(), tag, digest, how: how.ok()?? })
     }
 
     /// Returns whether the image could be allowed, based on its names alone. If not, no lookup is needed.

@@ -8,6 +8,7 @@ mod signatures;
 use std::sync::Arc;
 
 use futures::{FutureExt as _, StreamExt as _, stream};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use trow_api_oci::Blobs;
 use trow_api_oci::migration::Migrations;
@@ -25,8 +26,9 @@ use crate::evaluator::{
     IMAGE_CONCURRENCY, ImageEvaluator, ReviewContext, decide_by_names, describe_requirements,
     with_written_name,
 };
-use crate::facts::{FactSources, ImageFacts};
+use crate::facts::{FactSources, ImageFacts, Tenant};
 use crate::image_names::{ImageNameResolver, ResolvedImage};
+use crate::kept_images;
 use crate::mutate::mutates;
 use crate::namespaces::Namespaces;
 use crate::policy_warnings::{self, PrivateUpstreams};
@@ -136,7 +138,7 @@ impl Explainer {
             &hosts,
             &self.evaluator.sources.metadata.local(),
         )?);
-        about_names.extend(policy_warnings::advanced_tags(policy, &self.evaluator.sources.metadata.local())?);
+        about_names.extend(kept_images::warnings(policy, &self.evaluator.sources.metadata.local())?);
         about_names
             .extend(self.mirror_login_warning(policy).map(|(text, remedy)| format!("{text}: {remedy}")));
         for (name, identity) in policy.identities() {
@@ -181,6 +183,9 @@ impl Explainer {
             active: &in_force,
             scope,
             other_hosts: &other_hosts,
+            namespace,
+            is_pod: false,
+            admitted: &Mutex::default(),
             purpose,
             is_from_controller: false,
             deadline,
@@ -219,10 +224,21 @@ impl Explainer {
         {
             let (_, required) = decide_by_names(context.scope.primary, image);
             let needs: Vec<_> = required.iter().map(|(_, needs)| needs).collect();
+            let pinned = if needs.is_empty() { None } else { self.evaluator.as_pinned(context, image).await };
+            let tenant = Tenant {
+                namespace: context.namespace,
+                enforced: context.scope.enforced_release_age(&image.name),
+            };
             details = self
                 .evaluator
                 .sources
-                .details(image, &context.active.policy, &needs, context.deadline)
+                .details(
+                    pinned.as_ref().unwrap_or(image),
+                    &context.active.policy,
+                    &needs,
+                    tenant,
+                    context.deadline,
+                )
                 .boxed()
                 .await;
         }

@@ -23,6 +23,7 @@ use trow_raft_consensus::Metadata;
 use trow_raft_types::{Digest, Reference, RepoName, clock};
 
 pub use details::ImageFacts;
+pub(crate) use release_age::Tenant;
 
 use crate::current_policy::ActivePolicy;
 use crate::image_names::ResolvedImage;
@@ -54,6 +55,7 @@ impl FactSources {
         image: &ResolvedImage,
         in_force: &ActivePolicy,
         needs: &RequiredFacts,
+        tenant: Tenant<'_>,
         deadline: Instant,
     ) -> Facts {
         let signed_by = self.signed_by(purpose, image, in_force, &needs.signed_by, None);
@@ -71,7 +73,7 @@ impl FactSources {
             look_up(
                 needs.release_age.is_some(),
                 deadline,
-                self.release_age(purpose, image, needs.release_age)
+                self.release_age(image, tenant, needs.release_age.unwrap_or_default())
             ),
             look_up(needs.scan.is_some(), deadline, self.scan_outcome(purpose, image, needs.scan)),
         );
@@ -87,13 +89,14 @@ impl FactSources {
 
     /// Looks up the digest of the manifest that a pull of `image` would return.
     pub(super) async fn pull_digest(&self, image: &ResolvedImage, deadline: Instant) -> Fact<Option<Digest>> {
-        look_up(true, deadline, async {
-            match reference(&image.name) {
-                Some(reference) => self.resolve(image, &reference).await,
-                None => Ok(None),
-            }
-        })
-        .await
+        look_up(true, deadline, self.pulled(image)).await
+    }
+
+    async fn pulled(&self, image: &ResolvedImage) -> Result<Option<Digest>, String> {
+        match reference(&image.name) {
+            Some(reference) => self.resolve(image, &reference).await,
+            None => Ok(None),
+        }
     }
 
     /// Returns the digest in the reference, or else the one that its tag resolves to.
@@ -244,7 +247,7 @@ fn reference(image: &ImageName) -> Option<Reference> {
 }
 
 /// Runs `find` until `deadline`, if the fact is needed.
-async fn look_up<T>(
+pub(crate) async fn look_up<T>(
     needed: bool,
     deadline: Instant,
     find: impl Future<Output = Result<T, String>>,

@@ -11,6 +11,7 @@
 //! An image is denied, with the reason, if a required fact cannot be looked up. A request that changes no image is
 //! always allowed, even without a quorum.
 
+mod admitted;
 mod current_policy;
 mod decisions;
 mod evaluator;
@@ -20,6 +21,7 @@ mod facts;
 pub mod fuzzing;
 mod image_names;
 mod images;
+mod kept_images;
 mod metrics;
 mod mutate;
 mod namespaces;

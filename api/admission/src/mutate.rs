@@ -17,6 +17,7 @@ use trow_api_policy::image_policy::{DecidedBy, EffectivePolicy, Fact, Mutate};
 use trow_api_spec::{Host, ImageName, Repository, UpstreamName};
 
 use crate::evaluator::{IMAGE_CONCURRENCY, ImageEvaluator, ReviewContext, decide_by_names};
+use crate::facts::look_up;
 use crate::image_names::ResolvedImage;
 use crate::images::{self, PodImage};
 use crate::review::AdmissionRequest;
@@ -80,9 +81,18 @@ async fn rewrite(
         return None;
     }
     // If the mirror does not have the image, rewriting would break a Pod that starts without it.
-    let Fact::Known(Some(digest)) = judge.sources.pull_digest(&resolved, context.deadline).await else {
-        return None;
+    let digest = match pin {
+        true => {
+            let digest = judge.sources.pinned_digest(
+                &resolved,
+                &context.active.policy,
+                (context.namespace, context.scope),
+            );
+            look_up(true, context.deadline, digest).await
+        }
+        false => judge.sources.pull_digest(&resolved, context.deadline).await,
     };
+    let Fact::Known(Some(digest)) = digest else { return None };
     let mut image = moved.unwrap_or(written);
     if pin {
         image.digest = Some(digest);

@@ -45,12 +45,8 @@ impl AssumedFacts {
             true => ScanOutcome::Scanned { reports: Vec::new(), gaps: Vec::new() },
             false => ScanOutcome::NotScanned("the image has not been scanned for vulnerabilities".to_owned()),
         };
-        let age = ReleaseAge {
-            digest: image.digest.unwrap_or_else(|| Digest::sha256(b"")),
-            age: None,
-            is_approved: self.release_age,
-            withdrawn_after: None,
-        };
+        let unseen = ReleaseAge::unseen(image.digest.unwrap_or_else(|| Digest::sha256(b"")));
+        let age = ReleaseAge { is_approved: self.release_age, ..unseen };
         Facts {
             exists: Fact::Known(self.exists),
             replicated: Fact::Known(if self.replicated { ReplicationStatus::Complete } else { missing() }),

@@ -7,13 +7,10 @@
 
 use std::collections::BTreeSet;
 
-use trow_api_oci::cooldown::{Cooldown, Withdrawal, image_name, parse_key, tagged_release_age};
-use trow_api_oci::records::Record as _;
 use trow_api_policy::image_policy::{DecidedBy, Policy, Verdict};
 use trow_api_policy::protection::ProtectionCheck;
 use trow_api_spec::{Host, ImageName, Repository, UpstreamName};
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{Reference, clock};
 
 use crate::image_names::ImageNameResolver;
 
@@ -68,32 +65,6 @@ pub(super) fn unmatched(
         check.repos(&rule.to_string(), path.as_slice());
     }
     Ok(check.finish())
-}
-
-/// Returns a warning if tags have advanced to digests that `policy` denies in pulls, as they do in `warn` mode.
-pub(super) fn advanced_tags(policy: &Policy, view: &View) -> Result<Option<String>, StateError> {
-    let (mut keys, mut denied) = (BTreeSet::new(), Vec::new());
-    if !policy.longest_release_age().is_zero() {
-        Cooldown::scan(view, |key, _| keys.extend([key.to_owned()]))?;
-        Withdrawal::scan(view, |key, _| keys.extend([key.to_owned()]))?;
-    }
-    for (name, reference) in keys.iter().filter_map(|key| parse_key(key)) {
-        let (image, repo) = (image_name(&name, &reference), name.as_stored());
-        if let Reference::Tag(tag) = &reference
-            && let Some(cached) = view.tag(repo, tag)?
-            && !tagged_release_age(view, repo, Some(tag), cached.digest, clock::now())?
-                .satisfies(policy.release_age_for_pulls(&image))
-        {
-            denied.push(image);
-        }
-    }
-    Ok(denied.first().map(|first| {
-        format!(
-            "minimumReleaseAge denies pulls of {} cached tag(s), such as {first}, that have already advanced to a digest \
-             that is in cooldown or withdrawn: run `trow policy explain IMAGE` to see how to approve them",
-            denied.len()
-        )
-    }))
 }
 
 /// The upstream images that cannot be pulled through this registry anonymously.

@@ -5,10 +5,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use trow_api_oci::audit::{AuditSink, RequestEvent, RequestKind};
 use trow_api_policy::image_policy::{Decision, Mode, Scope};
 use trow_raft_state::StateError;
 
+use crate::admitted::{AdmissionRecorder, AdmittedImage};
 use crate::current_policy::{ActivePolicy, CurrentPolicy, PolicyError};
 use crate::decisions::{self, PendingReview, truncate_for_log};
 use crate::evaluator::{ImageEvaluator, ReviewContext};
@@ -31,6 +33,7 @@ pub(super) struct Reviewer {
     pub(super) metrics: AdmissionMetrics,
     pub(super) audit_log: Arc<dyn AuditSink>,
     pub(super) seen: SeenImages,
+    pub(super) admissions: AdmissionRecorder,
 }
 
 impl Reviewer {
@@ -69,7 +72,8 @@ impl Reviewer {
         };
         let scope = self.scope(&active, review.request.namespace(), until).await;
         let other_hosts = self.evaluator.other_hosts(&active.policy)?;
-        let context = context(review, &active, &scope, &other_hosts, until);
+        let admitted = Mutex::default();
+        let context = context(review, &active, &scope, &other_hosts, &admitted, until);
         let patch = mutate::patch(&self.evaluator, context, review.request, review.images).await;
         Ok(AdmissionResponse { patch, ..AdmissionResponse::default() })
     }
@@ -119,8 +123,10 @@ impl Reviewer {
             let snapshot = self.policy.snapshot(until).await?;
             let active = &snapshot.active;
             let scope = self.scope(active, review.request.namespace(), until).await;
-            let decisions = self.decide(review, active, &scope, until).await.map_err(PolicyError::State)?;
+            let (decisions, admitted) =
+                self.decide(review, active, &scope, until).await.map_err(PolicyError::State)?;
             if self.policy.is_still_current(&snapshot)? || attempts == ATTEMPTS_MAX {
+                self.record_admission(review, &decisions, admitted).map_err(PolicyError::State)?;
                 return Ok(self.respond(review, active, &decisions));
             }
             attempts += 1;
@@ -140,7 +146,7 @@ impl Reviewer {
         if scope.may_enforce() || self.any_may_enforce(&policies, namespace, until).await {
             return Ok(None);
         }
-        let decisions = self.decide(review, &active, &scope, until).await?;
+        let (decisions, _) = self.decide(review, &active, &scope, until).await?;
         let mut response = self.respond(review, &active, &decisions);
         if active.stale.is_none() {
             response.audit_annotations.push(("policy-age", "unknown: not confirmed by a quorum".to_owned()));
@@ -172,9 +178,23 @@ impl Reviewer {
         active: &ActivePolicy,
         scope: &Scope<'_>,
         until: Instant,
-    ) -> Result<Vec<Decision>, StateError> {
-        let other_hosts = self.evaluator.other_hosts(&active.policy)?;
-        Ok(self.evaluator.decide(context(review, active, scope, &other_hosts, until), review.images).await)
+    ) -> Result<(Vec<Decision>, Vec<AdmittedImage>), StateError> {
+        let (other_hosts, admitted) = (self.evaluator.other_hosts(&active.policy)?, Mutex::default());
+        let context = context(review, active, scope, &other_hosts, &admitted, until);
+        let decisions = self.evaluator.decide(context, review.images).await;
+        Ok((decisions, admitted.into_inner()))
+    }
+
+    fn record_admission(
+        &self,
+        review: &PendingReview<'_>,
+        decisions: &[Decision],
+        images: Vec<AdmittedImage>,
+    ) -> Result<(), StateError> {
+        if review.request.is_dry_run() || !decisions.iter().all(Decision::is_admitted) {
+            return Ok(());
+        }
+        self.admissions.record(&self.evaluator.sources.metadata, review.request.namespace(), images)
     }
 
     fn respond(
@@ -190,16 +210,20 @@ impl Reviewer {
 }
 
 fn context<'a>(
-    review: &PendingReview<'_>,
+    review: &PendingReview<'a>,
     active: &'a ActivePolicy,
     scope: &'a Scope<'a>,
     other_hosts: &'a [String],
+    admitted: &'a Mutex<Vec<AdmittedImage>>,
     until: Instant,
 ) -> ReviewContext<'a> {
     ReviewContext {
         active,
         scope,
         other_hosts,
+        namespace: review.request.namespace(),
+        is_pod: review.is_pod,
+        admitted,
         purpose: if review.request.is_dry_run() { Purpose::DryRun } else { Purpose::Run },
         is_from_controller: is_workload_controller(&review.request.user_info.username),
         deadline: until.into(),

@@ -22,6 +22,7 @@ use trow_api_oci::{Blobs, HttpMetrics};
 use trow_api_spec::{Error, Prefixes, Problem};
 use trow_raft_consensus::Metadata;
 
+use crate::admitted::AdmissionRecorder;
 use crate::current_policy::CurrentPolicy;
 use crate::decisions::PendingReview;
 use crate::evaluator::ImageEvaluator;
@@ -107,6 +108,7 @@ pub fn router(admission: Admission) -> Router {
         metrics: admission.metrics,
         audit_log: admission.audit_log,
         seen: admission.seen,
+        admissions: AdmissionRecorder::default(),
     };
     let webhooks = Arc::new(Webhooks {
         reviewer,
@@ -181,9 +183,14 @@ impl Webhooks {
             Ok((ToEvaluate::Images { is_pod: false, .. }, _)) if webhook == Webhook::Mutate => {
                 AdmissionResponse::default()
             }
-            Ok((ToEvaluate::Images { images, .. }, request)) => {
-                let review =
-                    PendingReview { uid, request: &request, images: &images, lookup_timeout: patience };
+            Ok((ToEvaluate::Images { images, is_pod }, request)) => {
+                let review = PendingReview {
+                    uid,
+                    request: &request,
+                    images: &images,
+                    is_pod,
+                    lookup_timeout: patience,
+                };
                 let answer = match webhook {
                     Webhook::Validate => self.reviewer.validate(&review).await,
                     Webhook::Mutate => self.reviewer.mutate(&review).await,

@@ -146,6 +146,19 @@ impl Upstreams for WithImports {
         })
     }
 
+    fn look_up<'a>(
+        &'a self,
+        name: &'a UpstreamName,
+        reference: &'a Reference,
+        not_before: u64,
+    ) -> BoxFuture<'a, Result<Option<Digest>, PullError>> {
+        self.cache.look_up(name, reference, not_before)
+    }
+
+    fn is_cached<'a>(&'a self, name: &'a UpstreamName, digest: Digest) -> BoxFuture<'a, bool> {
+        self.cache.is_cached(name, digest)
+    }
+
     fn blob_size<'a>(
         &'a self,
         name: &'a UpstreamName,

@@ -45,8 +45,20 @@ pub trait Record: Serialize + DeserializeOwned {
     ///
     /// # Errors
     /// Fails if the metadata store or a value cannot be read.
-    fn scan(view: &View, mut visit: impl FnMut(&str, Stored<Self>)) -> Result<(), StateError> {
-        view.scan_records(Self::KIND, "", &mut |key, row| parse(&row).map(|stored| visit(key, stored)))
+    fn scan(view: &View, visit: impl FnMut(&str, Stored<Self>)) -> Result<(), StateError> {
+        Self::scan_prefix(view, "", visit)
+    }
+
+    /// Like [`Record::scan`], for the keys that start with `prefix`.
+    ///
+    /// # Errors
+    /// Fails if the metadata store or a value cannot be read.
+    fn scan_prefix(
+        view: &View,
+        prefix: &str,
+        mut visit: impl FnMut(&str, Stored<Self>),
+    ) -> Result<(), StateError> {
+        view.scan_records(Self::KIND, prefix, &mut |key, row| parse(&row).map(|stored| visit(key, stored)))
     }
 
     /// Returns the change that stores this value in place of revision `base`.

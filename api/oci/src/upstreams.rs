@@ -38,6 +38,22 @@ pub trait Upstreams: Send + Sync + 'static {
         head: bool,
     ) -> BoxFuture<'a, Result<PulledManifest, PullError>>;
 
+    /// Asks the upstream which digest it has for `reference`, and records that for the minimum release age. A recent
+    /// response is reused if it was requested after `not_before`, in milliseconds since the Unix epoch.
+    fn look_up<'a>(
+        &'a self,
+        _name: &'a UpstreamName,
+        _reference: &'a Reference,
+        _not_before: u64,
+    ) -> BoxFuture<'a, Result<Option<Digest>, PullError>> {
+        Box::pin(async move { Err(PullError::Offline) })
+    }
+
+    /// Returns whether the image can be pulled without the upstream, for at least one platform.
+    fn is_cached<'a>(&'a self, _name: &'a UpstreamName, _digest: Digest) -> BoxFuture<'a, bool> {
+        Box::pin(async move { false })
+    }
+
     /// Returns the size of a blob in bytes, without fetching the blob.
     fn blob_size<'a>(
         &'a self,

@@ -30,7 +30,7 @@ mod signers;
 mod source_map;
 mod vulnerabilities;
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ pub use denial::Denial;
 pub use facts::{Fact, Facts, ReplicationStatus, RequiredFacts};
 pub use labels::{Label, Labels};
 pub use parse::Mutate;
-pub use release_age::{RELEASE_AGE_MAX, ReleaseAge};
+pub use release_age::{Presence, RELEASE_AGE_MAX, ReleaseAge};
 pub use schema::schema;
 pub use scope::{EffectivePolicy, Scope};
 pub use signers::{Attestation, check_name};
@@ -76,7 +76,8 @@ pub struct Policy {
     exceptions: Vec<Exception>,
     /// Whether any section has a `vulnerabilities` condition.
     needs_scans: bool,
-    longest_release_age: Duration,
+    /// Every value of `minimumReleaseAge`.
+    release_ages: BTreeSet<Duration>,
     warnings: Vec<String>,
 }
 
@@ -122,9 +123,9 @@ impl Policy {
         let level = document.overrides.iter().map(|over| over.selector.level).max().unwrap_or_default();
         let has_scan_fields = document.has_exceptions || document.vulnerabilities().next().is_some();
         let level = if has_scan_fields { level.max(SCAN_LEVEL) } else { level };
-        let longest_release_age = document.release_ages().max();
+        let release_ages: BTreeSet<Duration> = document.release_ages().collect();
         let has_attestations = document.allow_rules().any(|rule| !rule.requirements.attestations.is_empty());
-        let level = if longest_release_age.is_some() || document.has_identities || has_attestations {
+        let level = if !release_ages.is_empty() || document.has_identities || has_attestations {
             TRUST_LEVEL
         } else {
             level
@@ -147,7 +148,7 @@ impl Policy {
             mutate: document.mutate,
             exceptions: document.exceptions,
             needs_scans,
-            longest_release_age: longest_release_age.unwrap_or_default(),
+            release_ages,
             warnings,
         }
     }

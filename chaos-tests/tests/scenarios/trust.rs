@@ -2,4 +2,5 @@
 
 mod cooldown;
 mod fixture;
+mod kept_releases;
 mod keyless;

@@ -3,7 +3,7 @@
 use trow_api_admin::audit::record::kind;
 use trow_api_admin::endpoints::cooldown::{ApproveImage, ListCooldowns, RevokeApproval};
 use trow_api_admin::types::cooldown::{ApprovalResponse, CooldownApproval, CooldownList};
-use trow_api_oci::cooldown::{Approval, key, parse_key};
+use trow_api_oci::cooldown::{Approval, Releases, key, parse_key};
 use trow_api_oci::records::{self, Record as _, Update};
 use trow_api_spec::{InvalidImage, UpstreamImage};
 use trow_cache::cooldown::Cooldowns;
@@ -81,7 +81,7 @@ async fn change(
     }
     metadata.check_level(TRUST_LEVEL)?;
     let (repo, key) = (image.name.as_stored(), key(image.name.as_stored(), &image.reference));
-    let (is_cached, log_id) = records::update(metadata, actor, |view| {
+    let (is_known, log_id) = records::update(metadata, actor, |view| {
         let base = view.record(Approval::KIND, &key)?.map(|row| row.revision);
         let (change, action) = match (&approval, base) {
             (Some(_), None) if view.record_summary(Approval::KIND)?.count >= Approval::KIND.limit => {
@@ -103,15 +103,17 @@ async fn change(
             reason: approval.as_ref().map(|approval| approval.reason.clone()).unwrap_or_default(),
             ..RecordAudit::new(kind::COOLDOWN, &image.to_string(), action)
         };
+        let releases = Releases { view, name: &image.name, now: clock::now() };
+        let revocation = approval.is_none().then(|| releases.revoke(digest)).transpose()?;
         Ok(Update {
-            changes: vec![change],
+            changes: [change].into_iter().chain(revocation).collect(),
             audit: Some(audit),
-            result: view.manifest(repo, &digest)?.is_some(),
+            result: releases.inherited(digest)?.first.is_some(),
         })
     })
     .await?;
     let is_approved = approval.is_some();
-    let unknown = (is_approved && !is_cached)
+    let unknown = (is_approved && !is_known)
         .then(|| format!("{image} is not cached: check the repository and the digest"));
     let warnings = unknown.into_iter().chain(propagate(metadata, log_id).await).collect();
     Ok(Committed {

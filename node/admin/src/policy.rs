@@ -16,6 +16,7 @@ use trow_api_admin::types::errors::NO_QUORUM;
 use trow_api_admin::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse};
 use trow_api_admission::Explainer;
 use trow_api_policy::image_policy::{self, Invalid, LENGTH_MAX, Policy};
+use trow_cache::cooldown::ReleaseJobs;
 use trow_kubernetes::Origin;
 use trow_raft_consensus::{Metadata, ProposeError};
 use trow_raft_state::PolicyKind;
@@ -43,6 +44,17 @@ pub struct ImagePolicy {
     pub source: GetPolicySource,
     /// Collects the images that the members have reviewed.
     pub stats: StatsCollector,
+    /// Records the images that a minimum release age must not deny.
+    pub releases: Option<ReleaseJobs>,
+}
+
+impl ImagePolicy {
+    /// Brings those records up to date, if `policy` has a minimum.
+    async fn record_releases(&self, policy: &Policy) {
+        if let Some(releases) = self.releases.as_ref().filter(|_| !policy.longest_release_age().is_zero()) {
+            releases.catch_up().await;
+        }
+    }
 }
 
 pub(crate) fn routes(routes: &mut Scope<'_, ImagePolicy>) {
@@ -89,6 +101,7 @@ async fn check(r: Request<CheckImagePolicy, ImagePolicy>) -> Result<PolicyCheck,
     let document = converted.as_ref().unwrap_or(&text);
     let policy = Policy::parse(document).map_err(AdminError::Policy)?;
     check_settable(&r.metadata, &r.state.explainer, document, &policy)?;
+    r.state.record_releases(&policy).await;
     let mut warnings = r.state.explainer.warnings(&policy)?;
     // A file is also checked before it is put into the Kubernetes object that manages the policy.
     warnings
@@ -111,7 +124,9 @@ async fn set(r: Request<SetImagePolicy, ImagePolicy>) -> Result<Committed<SetPol
         None => (text, false),
     };
     let policy = Policy::parse(&document).map_err(AdminError::Policy)?;
+    r.state.record_releases(&policy).await;
     let (applied, mut warnings) = commit_policy(metadata, explainer, actor, base, document, &policy).await?;
+    r.state.record_releases(&policy).await;
     warnings.extend(doubt);
     let log_id = applied.index;
     Ok(commit_response(SetPolicyResponse { revision: log_id, converted, warnings, log_id }, &applied))

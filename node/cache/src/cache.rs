@@ -20,7 +20,7 @@ mod cached_only;
 mod completion;
 mod credential_sync;
 mod egress_watch;
-mod errors;
+pub(crate) mod errors;
 mod failover;
 mod fetcher_ring;
 mod listed_blobs;
@@ -33,7 +33,7 @@ mod origins;
 mod pulls;
 mod refresh;
 mod serve_peers;
-mod single_flight;
+pub(crate) mod single_flight;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -241,13 +241,19 @@ impl Cache {
         digest: Option<Digest>,
     ) -> Result<Option<String>, StateError> {
         let cooldowns = &self.completer.cooldowns;
-        Ok(match (self.registries.rules(name).allowed, digest.zip(cooldowns.minimum(name, reference)?)) {
-            (Err(why), _) => Some(why),
-            (Ok(()), Some((digest, minimum))) => {
-                cooldowns.age_under(name, reference, digest)?.explain(&name.to_string(), minimum)
-            }
-            (Ok(()), None) => None,
-        })
+        Ok(
+            match (
+                self.registries.rules(name).allowed,
+                reference,
+                digest.zip(cooldowns.minimum(name, reference)?),
+            ) {
+                (Err(why), ..) => Some(why),
+                (Ok(()), Reference::Tag(tag), Some((digest, minimum))) => {
+                    cooldowns.age(name, tag, digest, minimum)?.explain(&name.to_string(), minimum)
+                }
+                _ => None,
+            },
+        )
     }
 
     /// Puts a pushed or upstream blob on every node.
@@ -319,6 +325,21 @@ impl Upstreams for Cache {
             }
             pulled
         })
+    }
+
+    fn look_up<'a>(
+        &'a self,
+        name: &'a UpstreamName,
+        reference: &'a Reference,
+        not_before: u64,
+    ) -> BoxFuture<'a, Result<Option<Digest>, PullError>> {
+        Box::pin(self.completer.cooldowns.look_up(name, reference, not_before))
+    }
+
+    fn is_cached<'a>(&'a self, name: &'a UpstreamName, digest: Digest) -> BoxFuture<'a, bool> {
+        Box::pin(
+            async move { self.completer.cached_platforms(name, digest).await.is_ok_and(|it| !it.is_empty()) },
+        )
     }
 
     fn blob_size<'a>(

@@ -1,36 +1,42 @@
-//! The cache's side of `minimumReleaseAge`: which digests are in cooldown, and since when.
+//! The cache's side of `minimumReleaseAge`: records the upstreams' responses, and resolves tags for pulls.
 //!
-//! **Invariant:** a tag advances only to a digest that the upstream returned for it after that digest's cooldown. A
-//! release that is withdrawn in the meantime is therefore skipped. `cache::refresh` enforces this.
+//! The rules are in [`trow_api_oci::cooldown`]. This module supplies the responses, and commits the changes.
 
-pub mod cleanup;
+mod adopt;
+mod cleanup;
 mod dates;
+mod jobs;
 mod list;
-mod withdrawal;
+mod lookups;
+mod schedule;
+#[cfg(test)]
+mod tests;
+mod workloads;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tracing::{debug, error};
-use trow_api_oci::cooldown::{Cooldown, ReleaseDate, image_name, key, release_age, tagged_release_age};
-use trow_api_oci::records::{Record as _, Stored};
+use tracing::{error, info};
+use trow_api_admin::types::finding::Finding;
+use trow_api_oci::cooldown::{Consumer, DateLookup, Releases, Resolved, Response, image_name};
 use trow_api_policy::image_policy::{Policy, ReleaseAge};
 use trow_api_spec::UpstreamName;
 use trow_api_spec::image::attachment::Subject;
 use trow_blobs::ClusterState;
 use trow_raft_state::StateError;
 use trow_raft_types::command::SYSTEM;
-use trow_raft_types::{Command, Digest, Outcome, RecordChange, Reference, RepoName, Tag, clock};
+use trow_raft_types::{Command, Digest, Outcome, Reference, Rejection, RepoName, Tag, clock};
 
 use crate::upstream::UpstreamError;
 pub use dates::ReleaseDates;
+pub use jobs::{GetLabels, ReleaseJobParts, ReleaseJobs};
+use lookups::Lookups;
 
 /// How long a refresh waits for its records to be committed.
 const COMMIT_WAIT: Duration = Duration::from_secs(1);
-/// For how many milliseconds a release date is queried again although Docker Hub reports none. It does so for private
-/// repositories, but also by mistake.
-const MISSING_DATE_RETRIES_MS: u64 = 3_600_000;
+/// How often a response is recorded while other nodes change the same records.
+const ATTEMPTS_MAX: usize = 5;
 
 /// Applies the image policy's minimum release ages to upstream tags. Cheap to clone.
 #[derive(Clone)]
@@ -40,6 +46,9 @@ pub struct Cooldowns {
     /// The tags that are never held back.
     exempt: Arc<[(RepoName, Reference)]>,
     parsed: Arc<Mutex<ParsedPolicy>>,
+    lookups: Lookups,
+    /// The status warnings, as of the last update of the metric.
+    warnings: Arc<Mutex<Vec<Finding>>>,
 }
 
 /// The image policy at a revision. It is kept only if it has a minimum.
@@ -52,7 +61,8 @@ struct ParsedPolicy {
 impl Cooldowns {
     /// Creates an instance that never holds back the tags in `exempt`.
     pub fn new(state: ClusterState, dates: ReleaseDates, exempt: Vec<(RepoName, Reference)>) -> Cooldowns {
-        Cooldowns { state, dates, exempt: exempt.into(), parsed: Arc::default() }
+        let (parsed, lookups, warnings) = Default::default();
+        Cooldowns { state, dates, exempt: exempt.into(), parsed, lookups, warnings }
     }
 
     /// Returns the current policy and its revision, if it has a minimum.
@@ -78,9 +88,14 @@ impl Cooldowns {
         name: &UpstreamName,
         reference: &Reference,
     ) -> Result<Option<Arc<Policy>>, StateError> {
-        let is_image_tag = matches!(reference, Reference::Tag(tag) if Subject::from_tag_name(tag).is_none());
-        let is_exempt = self.exempt.iter().any(|(repo, tag)| repo == name.as_stored() && tag == reference);
-        Ok(if is_image_tag && !is_exempt { self.policy()?.map(|(_, policy)| policy) } else { None })
+        let applies = matches!(reference, Reference::Tag(tag) if !self.is_exempt(name, tag));
+        Ok(if applies { self.policy()?.map(|(_, policy)| policy) } else { None })
+    }
+
+    fn is_exempt(&self, name: &UpstreamName, tag: &Tag) -> bool {
+        let is_listed =
+            |(repo, it): &(_, _)| repo == name.as_stored() && matches!(it, Reference::Tag(it) if it == tag);
+        Subject::from_tag_name(tag).is_some() || self.exempt.iter().any(is_listed)
     }
 
     /// Returns the minimum for which a tag is held back, if it is.
@@ -107,109 +122,131 @@ impl Cooldowns {
             .filter(|age| !age.is_zero()))
     }
 
-    /// Returns the age that a digest had at the time `at`.
-    pub(crate) fn age(&self, name: &UpstreamName, digest: Digest, at: u64) -> Result<ReleaseAge, StateError> {
-        release_age(&self.state.view()?, name.as_stored(), digest, at)
-    }
-
-    /// Returns the current age of a digest that is requested by `reference`, which the upstream may have withdrawn.
-    pub(crate) fn age_under(
+    /// Returns the age of a digest for the pulls of a tag, with what a message about `minimum` needs.
+    pub(crate) fn age(
         &self,
         name: &UpstreamName,
-        reference: &Reference,
+        tag: &Tag,
         digest: Digest,
+        minimum: Duration,
     ) -> Result<ReleaseAge, StateError> {
-        let tag = if let Reference::Tag(tag) = reference { Some(tag) } else { None };
-        tagged_release_age(&self.state.view()?, name.as_stored(), tag, digest, clock::now())
+        Releases { view: &self.state.view()?, name, now: clock::now() }.explained(
+            digest,
+            Consumer::Pulls(tag),
+            minimum,
+        )
     }
 
-    /// Returns whether a tag could not advance to `digest` at the time `at`.
-    pub(crate) fn is_held(
+    /// Returns whether a digest that a tag no longer has satisfies every minimum of that tag.
+    pub(crate) fn was_released(
+        &self,
+        name: &UpstreamName,
+        tag: &Tag,
+        digest: Digest,
+    ) -> Result<bool, StateError> {
+        let Some(minimum) = self.longest_minimum(name, &Reference::Tag(tag.clone()))? else {
+            return Ok(true);
+        };
+        let releases = Releases { view: &self.state.view()?, name, now: clock::now() };
+        Ok(releases.age(digest, Consumer::New)?.satisfies(minimum))
+    }
+
+    /// Resolves a tag for pulls.
+    pub(crate) fn resolve(
+        &self,
+        name: &UpstreamName,
+        tag: &Tag,
+        minimum: Duration,
+    ) -> Result<Resolved, StateError> {
+        Releases { view: &self.state.view()?, name, now: clock::now() }.resolve(
+            tag,
+            Consumer::Pulls(tag),
+            minimum,
+            &[],
+        )
+    }
+
+    /// Returns the state of `digest` if the minimum for pulls keeps `reference` from advancing to it.
+    pub(crate) fn hold(
         &self,
         name: &UpstreamName,
         reference: &Reference,
         digest: Digest,
         at: u64,
-    ) -> Result<bool, StateError> {
-        match self.minimum(name, reference)? {
-            Some(minimum) => Ok(self.age(name, digest, at)?.remaining(minimum).is_some()),
-            None => Ok(false),
-        }
+    ) -> Result<Option<Hold>, StateError> {
+        let (Reference::Tag(tag), Some(minimum)) = (reference, self.minimum(name, reference)?) else {
+            return Ok(None);
+        };
+        let age = Releases { view: &self.state.view()?, name, now: at }.age(digest, Consumer::Pulls(tag))?;
+        Ok((!age.satisfies(minimum)).then(|| Hold { is_due: age.is_due(minimum) }))
     }
 
-    /// Records what the upstream returned for a tag, and looks up the digest's release date.
-    ///
-    /// If this fails, the digest's age starts when its manifest is cached, and the next refresh tries again.
-    pub(crate) async fn observe(
+    /// Records a response for a pull, and waits only briefly for that. If it fails, the next refresh tries again.
+    pub(crate) async fn observe_briefly(
         &self,
         name: &UpstreamName,
-        tag: &Tag,
-        upstream: Option<Digest>,
+        response: Response,
     ) -> Result<(), StateError> {
-        let (reference, now) = (Reference::Tag(tag.clone()), clock::now());
-        let Some(policy) = self.policy_for(name, &reference)? else { return Ok(()) };
-        let (image, key) = (image_name(name, &reference), key(name.as_stored(), &reference));
-        let longest = policy.release_age_anywhere(&image);
-        let (base, known) =
-            Cooldown::get(&self.state.view()?, &key)?.map_or((0, None), |it| (it.revision, Some(it.value)));
-        let age = upstream.map(|digest| self.age(name, digest, now)).transpose()?;
-        let (mut changes, mut next) = (Vec::new(), None);
-        // Approvals are ignored, because they can be revoked.
-        if let Some(ReleaseAge { digest, age, .. }) = age.filter(|it| it.age < Some(longest)) {
-            let mut age = age.unwrap_or_default();
-            let first = Cooldown { digest, at: now, needs_date: true, confirmed_ms: age.as_millis() as u64 };
-            let mut record = known.clone().filter(|it| it.digest == digest).unwrap_or(first);
-            if record.needs_date {
-                let date = self.dates.get(name, tag, digest).await;
-                debug!(repo = %name, %tag, ?date, "looked up release date");
-                record.needs_date = match date {
-                    Err(UpstreamError::NotFound) => now.saturating_sub(record.at) < MISSING_DATE_RETRIES_MS,
-                    _ => date.is_err(),
-                };
-                if let Ok(Some(published)) = date {
-                    age = age.max(Duration::from_millis(now.saturating_sub(published)));
-                    changes.extend(self.earlier_date(name, digest, ReleaseDate { published, at: now })?);
-                }
-            }
-            let confirmed = Duration::from_millis(record.confirmed_ms);
-            if policy.release_ages(&image).any(|minimum| confirmed < minimum && minimum <= age) {
-                record.confirmed_ms = age.as_millis() as u64;
-            }
-            next = (age < longest).then_some(record);
-        }
-        if next != known {
-            changes
-                .push(next.map_or_else(|| Cooldown::KIND.change(&key, base, None), |it| it.put(&key, base)));
-        }
-        let withdrawal = self.track_withdrawal(&policy, name, tag, upstream, known)?;
-        let state = self.state.clone();
-        let commits = tokio::spawn(async move {
-            let commit =
-                |change| state.propose(SYSTEM, Command::ChangeRecords { changes: vec![change], audit: None });
-            // Without the withdrawal, the next refresh needs the old cooldown to detect it again.
-            if let Some(change) = withdrawal
-                && !commit(change).await.is_ok_and(|applied| applied.outcome == Outcome::Done)
-            {
-                return;
-            }
-            // Each kind has its own limit, so one change must not fail the other.
-            futures::future::join_all(changes.into_iter().map(commit)).await;
-        });
-        drop(tokio::time::timeout(COMMIT_WAIT, commits).await);
+        let response = self.with_date(name, response).await?;
+        let (this, name) = (self.clone(), name.clone());
+        let commit = tokio::spawn(async move { this.record(&name, &response).await });
+        drop(tokio::time::timeout(COMMIT_WAIT, commit).await);
         Ok(())
     }
 
-    /// Returns the change that stores `date`, unless another tag of the digest has an earlier one.
-    fn earlier_date(
-        &self,
-        name: &UpstreamName,
-        digest: Digest,
-        date: ReleaseDate,
-    ) -> Result<Option<RecordChange>, StateError> {
-        let key = key(name.as_stored(), &Reference::Digest(digest));
-        Ok(match ReleaseDate::get(&self.state.view()?, &key)? {
-            Some(Stored { value, .. }) if value.published <= date.published => None,
-            known => Some(date.put(&key, known.map_or(0, |known| known.revision))),
-        })
+    /// Adds the digest's release date to a response, if that can shorten its cooldown.
+    async fn with_date(&self, name: &UpstreamName, response: Response) -> Result<Response, StateError> {
+        let (Reference::Tag(tag), Some(digest)) = (&response.reference, response.digest) else {
+            return Ok(response);
+        };
+        // A draft of the policy can have any minimum.
+        let longest = self.policy()?.map_or(Duration::MAX, |(_, policy)| policy.longest_release_age());
+        if !(Releases { view: &self.state.view()?, name, now: clock::now() }).needs_date(digest, longest)? {
+            return Ok(response);
+        }
+        let date = match self.dates.get(name, tag, digest).await {
+            Ok(date) => DateLookup::Done(date),
+            Err(UpstreamError::NotFound) => DateLookup::NotFound,
+            Err(error) => {
+                info!(repo = %name, %tag, %error, "failed to look up release date");
+                DateLookup::Failed(error.to_string())
+            }
+        };
+        Ok(Response { date: Some(date), ..response })
     }
+
+    /// Commits the changes that follow from a response.
+    async fn record(&self, name: &UpstreamName, response: &Response) -> Result<(), RecordError> {
+        for _ in 0..ATTEMPTS_MAX {
+            let policy = self.policy()?.map_or_else(|| Arc::new(Policy::allow_all()), |(_, policy)| policy);
+            let changes =
+                Releases { view: &self.state.view()?, name, now: clock::now() }.observe(&policy, response)?;
+            if changes.is_empty() {
+                return Ok(());
+            }
+            match self.state.propose(SYSTEM, Command::ChangeRecords { changes, audit: None }).await?.outcome {
+                Outcome::Done => return Ok(()),
+                Outcome::Rejected(Rejection::RevisionDiffers { .. }) => {}
+                Outcome::Rejected(other) => return Err(other.into()),
+            }
+        }
+        Err(Rejection::StaleBase.into())
+    }
+}
+
+/// The state of a digest that a tag cannot advance to.
+pub(crate) struct Hold {
+    /// Whether its cooldown has ended, so that the next response confirms it.
+    pub is_due: bool,
+}
+
+/// The reason why records were not changed.
+#[derive(Debug, thiserror::Error)]
+enum RecordError {
+    #[error(transparent)]
+    State(#[from] StateError),
+    #[error(transparent)]
+    Propose(#[from] trow_raft_consensus::ProposeError),
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
 }

@@ -181,7 +181,11 @@ fn platforms(used: &NamedUse) -> Vec<Platform> {
 
 /// Returns the upstream image that a workload's reference names, or `None` for a pushed image. `addresses` are those of
 /// the members. A name that starts with `f/<host>/` counts under any host, as this registry may have unlisted addresses.
-fn upstream_image(resolver: &RepositoryResolver, addresses: &[String], image: ImageName) -> Option<Image> {
+pub(crate) fn upstream_image(
+    resolver: &RepositoryResolver,
+    addresses: &[String],
+    image: ImageName,
+) -> Option<Image> {
     let reference = image.digest.map(Reference::Digest).or(image.tag.map(Reference::Tag))?;
     let host = image.host.as_str();
     let is_own =

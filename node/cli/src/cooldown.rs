@@ -30,7 +30,7 @@ pub enum Cooldown {
         #[command(flatten)]
         common: Common,
     },
-    /// Revoke an approval; a tag that has advanced is denied until the cooldown ends
+    /// Revoke an approval; namespaces and tags that use the digest no longer keep it
     Revoke {
         /// Upstream repository and digest
         #[arg(value_name = "REPO@DIGEST")]
@@ -76,13 +76,21 @@ fn format_list(list: &CooldownList) -> String {
             image.tag.clone().unwrap_or_else(|| "-".to_owned()),
             period(image.age_ms),
             period(Some(image.minimum_ms)),
-            period(Some(image.remaining_ms)),
+            image.remaining(),
             image.pulls(),
             image.digest.to_string(),
         ]);
     }
     let mut text =
         if list.images.is_empty() { "no image is in cooldown".to_owned() } else { images.to_string() };
+    let mut undated = list.images.iter().filter_map(|image| Some((image, image.date_error.as_ref()?)));
+    if let Some((image, why)) = undated.next() {
+        text.push_str(&format!(
+            "\n\nThe date lookup on Docker Hub failed for {} image(s), so they may be older. {}: {why}",
+            undated.count() + 1,
+            image.repository
+        ));
+    }
     if !list.approvals.is_empty() {
         let mut approvals = Table::new(["APPROVED", "BY", "AT", "REASON"]);
         for one in &list.approvals {

@@ -83,12 +83,15 @@ impl WorkloadWatch {
             let objects = current(kind)?;
             let newest = lifecycle::newest_revisions(objects.by_name.values().map(|it| &it.lifecycle));
             for (name, Workload { namespace, containers, placement, lifecycle }) in &objects.by_name {
-                let platforms =
-                    if lifecycle.may_start(&newest) { placement.platforms(&nodes) } else { Vec::new() };
+                let may_start = lifecycle.may_start(&newest);
+                let platforms = if may_start { placement.platforms(&nodes) } else { Vec::new() };
                 for container in containers {
                     let Some(image) = &container.image else { continue };
                     let used = named.images.entry(image.clone()).or_default();
                     used.digests.extend(container.runs);
+                    if may_start {
+                        used.running.entry(namespace.clone()).or_default().extend(container.runs);
+                    }
                     if container.may_pull && !platforms.is_empty() {
                         used.platforms.extend(platforms.iter().cloned());
                         used.namespaces.insert(namespace.clone());

@@ -20,9 +20,9 @@ use crate::replication::{RuleSpec, RuleStep};
 use crate::request::ClientRequest;
 use crate::robot::Robot;
 
-/// The highest feature level that this version supports. Levels 5, 9, 11 and 17 to 19 add no commands. Level 5
+/// The highest feature level that this version supports. Levels 5, 9, 11 and 17 to 20 add no commands. Level 5
 /// introduced policies that match namespace labels.
-pub const LEVEL: u32 = 19;
+pub const LEVEL: u32 = 20;
 
 /// The feature level that introduced garbage collection, undo and retention.
 pub const RECLAIM_LEVEL: u32 = 6;
@@ -67,6 +67,9 @@ pub const TRUST_LEVEL: u32 = 18;
 
 /// The feature level that introduced `mutate` in the rules and namespaces of the image policy.
 pub const MUTATE_LEVEL: u32 = 19;
+
+/// The feature level from which every node records when an upstream returned a digest, for the minimum release age.
+pub const PRESENCE_LEVEL: u32 = 20;
 
 /// Returns the highest feature level that this process supports.
 ///

@@ -24,7 +24,7 @@ endpoint!(ApproveImage: PUT "cooldown/approvals", Access::ADMIN, Json<ApprovalRe
 
 /// Revokes an approval.
 ///
-/// A tag that has advanced to the digest does not move back, and is denied for the rest of the cooldown.
+/// Namespaces and tags that use the digest no longer keep it, so it needs the minimum release age again.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RevokeApproval {

@@ -27,16 +27,19 @@ pub struct CooldownImage {
     pub tag: Option<String>,
     /// The digest in cooldown.
     pub digest: Digest,
-    /// Its age in milliseconds. Null if the cache has not recorded its manifest.
+    /// Its age in milliseconds. Null if it is unknown.
     pub age_ms: Option<u64>,
     /// The minimum for pulls while the tag is held back, and otherwise the longest one of any namespace.
     pub minimum_ms: u64,
-    /// The rest of the cooldown in milliseconds.
+    /// The rest of the cooldown in milliseconds. At 0, the upstream has yet to confirm the digest.
     pub remaining_ms: u64,
     /// Whether pulls of the tag are held back. If not, only admission applies the minimum.
     pub is_held_back: bool,
     /// The older digest that a held-back tag serves. Null if pulls are denied or not held back.
     pub serves: Option<ServedDigest>,
+    /// The reason why the lookup of the digest's date on Docker Hub failed. Its age then starts when Trow first saw it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub date_error: Option<String>,
 }
 
 /// The digest that a held-back tag serves.
@@ -85,6 +88,11 @@ pub struct ApprovalResponse {
 }
 
 impl CooldownImage {
+    /// Describes the rest of the cooldown.
+    pub fn remaining(&self) -> String {
+        if self.remaining_ms == 0 { "unconfirmed".to_owned() } else { period(Some(self.remaining_ms)) }
+    }
+
     /// Describes what a pull of the image returns.
     pub fn pulls(&self) -> String {
         match &self.serves {

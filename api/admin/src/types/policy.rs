@@ -193,6 +193,12 @@ pub struct ImageDecision {
     /// The age of an upstream image in milliseconds, if the request sets `details`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_ms: Option<u64>,
+    /// The digest that has that age.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evaluated: Option<String>,
+    /// The reason why that digest is allowed although it lacks the minimum release age.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub age_note: Option<String>,
     /// If the tag is held back, the newer digest and the rest of its cooldown. Requires `details`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_back: Option<String>,
@@ -302,6 +308,8 @@ impl ImageDecision {
             namespace: None,
             before: None,
             age_ms: None,
+            evaluated: None,
+            age_note: None,
             held_back: None,
             signatures: Vec::new(),
             signatures_incomplete: None,
@@ -314,7 +322,9 @@ impl ImageDecision {
         let age = self.age_ms.map(|_| ("age", period(self.age_ms)));
         let incomplete =
             self.signatures_incomplete.as_ref().map(|why| ("signed", format!("possibly by others: {why}")));
-        age.into_iter()
+        (self.evaluated.clone().map(|digest| ("digest", digest)).into_iter())
+            .chain(age)
+            .chain(self.age_note.clone().map(|note| ("exempt", note)))
             .chain(self.held_back.clone().map(|newer| ("held back", newer)))
             .chain(self.signatures.iter().map(move |it| (label(it), it.describe())))
             .chain(incomplete)

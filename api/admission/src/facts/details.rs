@@ -1,19 +1,19 @@
 //! Looks up what helps a person to understand a decision: the image's age, and who signed it.
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use trow_api_policy::image_policy::{Fact, Policy, ReleaseAge, RequiredFacts};
-use trow_api_spec::Repository;
-use trow_raft_types::Reference;
 
-use super::{FactSources, look_up, name_too_long};
+use super::{FactSources, Tenant, look_up, name_too_long};
 use crate::image_names::ResolvedImage;
-use crate::signature::{KeylessSignature, Purpose};
+use crate::signature::KeylessSignature;
 
 /// Details about an image, as far as its rule has a requirement that they concern.
 #[derive(Clone, Debug, Default)]
 pub struct ImageFacts {
     /// The age of an upstream image.
     pub age: Option<ReleaseAge>,
+    /// The reason why it is allowed although it lacks the minimum.
+    pub age_note: Option<String>,
     /// If its tag is held back, the newer digest and the rest of its cooldown.
     pub held_back: Option<String>,
     /// Its keyless signatures and attestations.
@@ -28,19 +28,21 @@ impl FactSources {
         image: &ResolvedImage,
         policy: &Policy,
         needs: &[&RequiredFacts],
+        tenant: Tenant<'_>,
         deadline: Instant,
     ) -> ImageFacts {
         let minimum = needs.iter().find_map(|needs| needs.release_age);
-        let age =
-            look_up(minimum.is_some(), deadline, self.release_age(Purpose::DryRun, image, minimum)).await;
-        let mut held_back = None;
-        if let (Some(_), Some(Repository::Upstream(name)), Some(tag)) =
-            (minimum, &image.repository, &image.name.tag)
-        {
-            let pulled =
-                timeout_at(deadline, self.upstreams.manifest(name, &Reference::Tag(tag.clone()), true)).await;
-            held_back = pulled.ok().and_then(|pulled| pulled.ok()?.cooldown);
-        }
+        let (is_needed, minimum) = (minimum.is_some(), minimum.unwrap_or_default());
+        let age = match look_up(is_needed, deadline, self.release_age(image, tenant, minimum)).await {
+            Fact::Known(age) => age,
+            Fact::Unknown(_) | Fact::NotChecked => None,
+        };
+        let held = self.held_back(image, tenant, minimum);
+        let held = held.filter(|held| age.as_ref().is_none_or(|age| age.digest != held.digest));
+        let age_note = age.as_ref().filter(|age| age.confirmed < minimum).and_then(|age| {
+            let kept = age.is_kept.then(|| format!("namespace {} has already run it", tenant.namespace));
+            age.is_approved.then(|| "approved or imported".to_owned()).or(kept)
+        });
         let needs_signatures =
             needs.iter().any(|needs| !needs.signed_by.is_empty() || !needs.attestations.is_empty());
         let survey = async {
@@ -54,11 +56,6 @@ impl FactSources {
             Fact::Unknown(why) => (Vec::new(), Some(why)),
             Fact::NotChecked => (Vec::new(), None),
         };
-        ImageFacts {
-            age: if let Fact::Known(age) = age { age } else { None },
-            held_back,
-            signatures,
-            incomplete,
-        }
+        ImageFacts { age, age_note, held_back: held.map(|held| held.notice(minimum)), signatures, incomplete }
     }
 }

@@ -1,104 +1,251 @@
-//! Looks up the age of an upstream image, and starts its cooldown if the image is new.
+//! Looks up the age of an upstream image, and chooses the digest of a tag for a namespace's minimum.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use trow_api_oci::cooldown::{Cooldown, key, never_ages, tagged_release_age};
-use trow_api_oci::records::Record as _;
+use futures::future::join_all;
+use tokio::time::timeout;
+use trow_api_oci::cooldown::{Consumer, Releases, Resolved, millis};
 use trow_api_oci::upstreams::PullError;
-use trow_api_policy::image_policy::ReleaseAge;
+use trow_api_policy::image_policy::{Policy, Presence, ReleaseAge, Scope};
 use trow_api_spec::image::imported;
 use trow_api_spec::{Repository, UpstreamName};
-use trow_raft_types::command::SYSTEM;
-use trow_raft_types::{Command, Digest, Reference, Tag, clock};
+use trow_raft_state::StateError;
+use trow_raft_types::{Digest, Reference, Tag, clock};
 
 use super::{FactSources, name_too_long};
 use crate::image_names::ResolvedImage;
 use crate::replication::state_failure;
-use crate::signature::Purpose;
 
-/// How long a review waits for this node to apply a release date or withdrawal that another node has just recorded.
+/// How long a review waits for this node to apply the records that another node has just committed.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
+/// How long the choice of a digest waits for the upstream, and for each later question. Recorded digests need no response.
+const PULL_WAIT: Duration = Duration::from_millis(2500);
+const LOOKUP_WAIT: Duration = Duration::from_millis(750);
+/// The maximum number of digests that are skipped because they cannot be pulled.
+const SKIPPED_MAX: usize = 2;
+
+/// A namespace, with the minimum that it enforces for an image.
+#[derive(Clone, Copy)]
+pub(crate) struct Tenant<'a> {
+    pub namespace: &'a str,
+    pub enforced: Duration,
+}
+
+impl<'a> Tenant<'a> {
+    fn consumer(self) -> Consumer<'a> {
+        Consumer::Namespace(self.namespace, self.enforced)
+    }
+}
 
 impl FactSources {
-    /// Returns the age of the manifest that a pull would return, or `None` if there is none.
+    /// Reads the records of a repository.
+    pub(crate) fn releases<T>(
+        &self,
+        name: &UpstreamName,
+        read: impl FnOnce(Releases<'_>) -> Result<T, StateError>,
+    ) -> Result<T, String> {
+        read(Releases { view: &self.metadata.local(), name, now: clock::now() }).map_err(state_failure)
+    }
+
+    /// Returns the age of the manifest that a pull would return, or `None` if there is none. It asks the upstream to
+    /// confirm a digest that the tenant may not use yet.
     pub(super) async fn release_age(
         &self,
-        purpose: Purpose,
         image: &ResolvedImage,
-        minimum: Option<Duration>,
+        tenant: Tenant<'_>,
+        minimum: Duration,
     ) -> Result<Option<ReleaseAge>, String> {
         let Some(Repository::Upstream(name)) = &image.repository else { return Err(name_too_long()) };
-        let Some(digest) = self.digest(image).await? else { return Ok(None) };
-        let (tag, minimum) = (image.name.tag.as_ref(), minimum.unwrap_or_default());
-        // Read this first, because a cooldown is removed after its withdrawal is recorded.
-        let is_unconfirmed = self.is_unconfirmed(name, tag, digest, minimum)?;
-        let age = self.recorded_age(name, tag, digest)?;
-        if age.is_approved || (age.satisfies(minimum) && !is_unconfirmed) {
+        let tag = image.name.tag.as_ref();
+        let digest = match (self.digest(image).await, tag) {
+            (Ok(Some(digest)), _) => digest,
+            // The cache has lost the tag and the upstream fails, but the Kubernetes nodes may have the image.
+            (failed, Some(tag)) => {
+                let chosen =
+                    self.releases(name, |it| it.resolve(tag, tenant.consumer(), minimum, &[]))?.chosen;
+                return chosen.filter(|age| age.is_kept).map_or(failed.map(|_| None), |age| Ok(Some(age)));
+            }
+            (failed, None) => return failed.map(|_| None),
+        };
+        let read = || self.releases(name, |it| it.explained(digest, tenant.consumer(), minimum));
+        let age = read()?;
+        if age.satisfies(minimum) {
             return Ok(Some(age));
         }
-        // Resolving the tag looks up its release date and detects a withdrawal. Fetching the manifest starts its cooldown.
-        let is_tagged = match tag {
-            Some(tag) => self.resolve(image, &Reference::Tag(tag.clone())).await == Ok(Some(digest)),
-            None => false,
-        };
-        let size = match self.upstreams.manifest(name, &Reference::Digest(digest), false).await {
-            Ok(pulled) => pulled.size,
-            Err(PullError::NotFound) => return Ok(None),
-            Err(error) => return Err(error.to_string()),
-        };
-        // Without a quorum, the local metadata applies.
-        let _ = self.metadata.confirm(CATCH_UP_WAIT).await;
-        if purpose == Purpose::Run && !is_tagged && age.remaining(minimum).is_some() {
-            self.list_cooldown(name, digest)?;
+        let confirmed = self.confirm(name, tag, &age, minimum).await;
+        let mut age = read()?;
+        match confirmed {
+            _ if age.satisfies(minimum) => {}
+            Ok(true) => {}
+            Ok(false) if age.age.is_none() => return Ok(None),
+            Ok(false) => age.presence = Presence::Removed { successor: None },
+            Err(why) if age.age.is_none() => return Err(why),
+            Err(why) => age.presence = Presence::Unknown(why),
         }
-        let age = self.recorded_age(name, tag, digest)?;
-        never_ages(name, &age, size).map_or(Ok(Some(age)), Err)
+        if let (Presence::Removed { successor }, Some(tag), None) =
+            (&mut age.presence, tag, image.name.digest)
+        {
+            let held = self.releases(name, |it| it.resolve(tag, tenant.consumer(), minimum, &[]))?.held;
+            let held = held
+                .filter(|held| held.presence == Presence::Current { replaced: 0 } || held.is_due(minimum));
+            *successor = held.map(|held| (held.digest, held.remaining(minimum)));
+        }
+        Ok(Some(age))
     }
 
-    /// Returns whether `tag` advanced to `digest` early, and the upstream has not returned it since it reached `minimum`.
-    fn is_unconfirmed(
+    /// Looks up the tags that can confirm a digest, or the digest if it has none. Returns false if that is not found.
+    async fn confirm(
         &self,
         name: &UpstreamName,
-        tag: Option<&Tag>,
-        digest: Digest,
+        named: Option<&Tag>,
+        age: &ReleaseAge,
         minimum: Duration,
     ) -> Result<bool, String> {
-        let Some(tag) = tag else { return Ok(false) };
-        let (view, repo) = (self.metadata.local(), name.as_stored());
-        let cooldown =
-            Cooldown::get(&view, &key(repo, &Reference::Tag(tag.clone()))).map_err(state_failure)?;
-        Ok(cooldown.is_some_and(|it| {
-            it.value.digest == digest && Duration::from_millis(it.value.confirmed_ms) < minimum
-        }) && view.tag(repo, tag).map_err(state_failure)?.is_some_and(|row| row.digest == digest))
+        let by_digest = Reference::Digest(age.digest);
+        let tags = || self.releases(name, |it| Ok(it.inherited(age.digest)?.tags));
+        let not_before = not_before(age, minimum);
+        let known = tags()?;
+        let references: BTreeSet<&Tag> = known.iter().chain(named).collect();
+        let references: Vec<Reference> = references.into_iter().cloned().map(Reference::Tag).collect();
+        let results =
+            join_all(references.iter().map(|tag| self.upstreams.look_up(name, tag, not_before))).await;
+        // A platform's manifest inherits the age of the tag's index, once that is cached.
+        if known.is_empty()
+            && let ([tag], [Ok(Some(other))]) = (&references[..], &results[..])
+            && *other != age.digest
+        {
+            drop(self.upstreams.manifest(name, tag, true).await);
+        }
+        if age.age.is_none() {
+            drop(self.upstreams.manifest(name, &by_digest, false).await);
+        }
+        self.catch_up().await;
+        results.into_iter().try_for_each(|result| result.map(drop)).map_err(|error| error.to_string())?;
+        if !tags()?.is_empty() {
+            return Ok(true);
+        }
+        let found =
+            self.upstreams.look_up(name, &by_digest, not_before).await.map_err(|error| error.to_string())?;
+        self.catch_up().await;
+        Ok(found.is_some())
     }
 
-    fn recorded_age(
+    async fn catch_up(&self) {
+        // Without a quorum, the local metadata applies.
+        let _ = self.metadata.confirm(CATCH_UP_WAIT).await;
+    }
+
+    /// Returns the digest that mutation adds to an image's tag in a namespace.
+    pub(crate) async fn pinned_digest(
         &self,
-        name: &UpstreamName,
-        tag: Option<&Tag>,
-        digest: Digest,
-    ) -> Result<ReleaseAge, String> {
-        let view = self.metadata.local();
-        // An administrator chose the imported images.
-        if imported::find(&view, name, &Reference::Digest(digest)).map_err(state_failure)?.is_some() {
-            return Ok(ReleaseAge { digest, age: None, is_approved: true, withdrawn_after: None });
+        image: &ResolvedImage,
+        policy: &Policy,
+        (namespace, scope): (&str, &Scope<'_>),
+    ) -> Result<Option<Digest>, String> {
+        let (Some(Repository::Upstream(name)), Some(tag), None) =
+            (&image.repository, &image.name.tag, image.name.digest)
+        else {
+            return self.pulled(image).await;
+        };
+        let tenant = Tenant { namespace, enforced: scope.enforced_release_age(&image.name) };
+        let (minimum, reference) = (tenant.enforced, Reference::Tag(tag.clone()));
+        let is_exempt = scope.possible().all(|section| section.release_age(&image.name).is_zero());
+        let follows_pulls =
+            minimum.is_zero() && (!is_exempt || policy.release_age_for_pulls(&image.name).is_zero());
+        if follows_pulls
+            || imported::find(&self.metadata.local(), name, &reference).map_err(state_failure)?.is_some()
+        {
+            return self.pulled(image).await;
         }
-        tagged_release_age(&view, name.as_stored(), tag, digest, clock::now()).map_err(state_failure)
+        let pulled = timeout(PULL_WAIT, self.upstreams.manifest(name, &reference, true)).await;
+        let resolve = |skipped: &[Digest]| {
+            self.releases(name, |it| it.resolve(tag, tenant.consumer(), minimum, skipped))
+        };
+        let mut resolved = resolve(&[])?;
+        let served = match &pulled {
+            Ok(Ok(pulled)) => Some(pulled.digest).filter(|_| pulled.cooldown.is_none()),
+            _ => None,
+        };
+        if resolved.held.is_some()
+            || served.is_none()
+            || served != resolved.chosen.as_ref().map(|it| it.digest)
+        {
+            self.catch_up().await;
+            resolved = resolve(&[])?;
+        }
+        if let Some(held) = resolved.held.as_ref().filter(|held| held.is_due(minimum)) {
+            drop(
+                timeout(LOOKUP_WAIT, self.upstreams.look_up(name, &reference, not_before(held, minimum)))
+                    .await,
+            );
+            resolved = resolve(&[])?;
+        }
+        let (held, mut skipped) = (resolved.held.as_ref().map(|held| held.digest), Vec::new());
+        let is_deleted = matches!(pulled, Ok(Err(PullError::NotFound)));
+        while let Some(chosen) = resolved.chosen.filter(|chosen| chosen.is_kept || !is_deleted) {
+            // The Kubernetes nodes may have an image that the namespace keeps.
+            if held.is_none() || chosen.is_kept || !self.is_lost(name, chosen.digest).await {
+                return Ok(Some(chosen.digest));
+            }
+            skipped.push(chosen.digest);
+            resolved = if skipped.len() < SKIPPED_MAX { resolve(&skipped)? } else { Resolved::default() };
+        }
+        match held {
+            Some(held) => Ok(Some(held)),
+            None => self.pulled(image).await,
+        }
     }
 
-    /// Adds a digest to `trow cooldown list` in the background. The cache adds only those of tags.
-    fn list_cooldown(&self, name: &UpstreamName, digest: Digest) -> Result<(), String> {
-        let (key, view) = (key(name.as_stored(), &Reference::Digest(digest)), self.metadata.local());
-        let has_space =
-            view.record_summary(Cooldown::KIND).map_err(state_failure)?.count < Cooldown::KIND.limit;
-        if has_space && view.record(Cooldown::KIND, &key).map_err(state_failure)?.is_none() {
-            let changes =
-                vec![Cooldown { digest, at: clock::now(), needs_date: false, confirmed_ms: 0 }.put(&key, 0)];
-            let metadata = self.metadata.clone();
-            tokio::spawn(async move {
-                metadata.propose(SYSTEM, Command::ChangeRecords { changes, audit: None }).await
-            });
-        }
-        Ok(())
+    /// Returns whether the upstream says that it does not have an image, and the cache cannot serve it either.
+    async fn is_lost(&self, name: &UpstreamName, digest: Digest) -> bool {
+        let check = async {
+            !self.upstreams.is_cached(name, digest).await
+                && matches!(self.upstreams.look_up(name, &Reference::Digest(digest), 0).await, Ok(None))
+        };
+        timeout(LOOKUP_WAIT, check).await.unwrap_or_default()
     }
+
+    /// Returns the upstream's current digest for the image's tag, if the tenant may not use it.
+    pub(crate) fn held_back(
+        &self,
+        image: &ResolvedImage,
+        tenant: Tenant<'_>,
+        minimum: Duration,
+    ) -> Option<ReleaseAge> {
+        let (Some(Repository::Upstream(name)), Some(tag)) = (&image.repository, &image.name.tag) else {
+            return None;
+        };
+        let current = |it: Releases<'_>| {
+            it.history(tag)?.value.current().map(|digest| it.age(digest, tenant.consumer())).transpose()
+        };
+        self.releases(name, current).ok().flatten().filter(|age| !age.satisfies(minimum))
+    }
+
+    /// Returns the warnings for an image that is allowed as `digest` while its tag is held back.
+    pub(crate) async fn held_back_warnings(
+        &self,
+        image: &ResolvedImage,
+        digest: Digest,
+        tenant: Tenant<'_>,
+        minimum: Duration,
+    ) -> Vec<String> {
+        let (Some(Repository::Upstream(name)), Some(_)) =
+            (&image.repository, self.held_back(image, tenant, minimum))
+        else {
+            return Vec::new();
+        };
+        let unpinned = "the tag is held back, but the Pod has no digest, so a node that bypasses Trow runs the newer \
+                        release; enable the mutating webhook and mutate.tagToDigest";
+        let lost = "the tag is held back, and its image is neither upstream nor cached, so only nodes that have it can \
+                    start it";
+        let warnings = [(image.name.digest.is_none(), unpinned), (self.is_lost(name, digest).await, lost)];
+        warnings.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
+    }
+}
+
+/// Returns the earliest time of a response that is recent enough. After the cooldown, an earlier one confirms nothing.
+fn not_before(age: &ReleaseAge, minimum: Duration) -> u64 {
+    let overdue = age.age.and_then(|age| age.checked_sub(minimum));
+    overdue.map_or(0, |overdue| clock::now().saturating_sub(millis(overdue)))
 }

@@ -1,4 +1,4 @@
-//! `minimumReleaseAge`: an upstream image is in cooldown until it is old enough or approved.
+//! `minimumReleaseAge`: an upstream image is in cooldown until the upstream has returned it at that age.
 
 use std::time::Duration;
 
@@ -9,57 +9,130 @@ use super::decision::Mode;
 use super::denial::Denial;
 use super::facts::Fact;
 use super::namespace::NamespacePolicy;
+use super::scope::{EffectivePolicy, Scope};
 use super::{Policy, rules::Rule};
 use crate::duration::{self, brief};
 use crate::yaml::Value;
 use crate::yaml::reader::{Fields, Reader};
 
-/// The longest minimum. A cached manifest that nobody pulls expires after 30 days, which would restart its cooldown.
+/// The longest minimum.
 pub const RELEASE_AGE_MAX: Duration = Duration::from_secs(21 * 24 * 3600);
+/// After this many releases in a row were replaced during their cooldown, a denial no longer advises waiting.
+const REPLACED_MAX: usize = 2;
 
-/// The age of a digest in an upstream repository.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What a minimum release age needs to know about a digest in an upstream repository.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReleaseAge {
     /// The digest.
     pub digest: Digest,
-    /// The time since it was first cached or published. `None` if neither is recorded.
+    /// The time since it was first seen or published. `None` if neither is recorded.
     pub age: Option<Duration>,
+    /// The age at which the upstream last returned it.
+    pub confirmed: Duration,
     /// Whether an administrator has exempted it from the cooldown.
     pub is_approved: bool,
-    /// If the upstream has withdrawn it from the requested tag, the longest cooldown that it is known to have completed.
-    pub withdrawn_after: Option<Duration>,
+    /// Whether the namespace, or for a pull the tag, has already used it and therefore keeps it.
+    pub is_kept: bool,
+    /// Whether the upstream can still confirm it.
+    pub presence: Presence,
+    /// The reason why Docker Hub's date for it is unknown, if that lookup failed.
+    pub date_error: Option<String>,
+}
+
+/// The upstream's last response about a digest.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// The upstream returned it.
+    Current {
+        /// The number of its predecessors in a row that were replaced during their cooldown.
+        replaced: usize,
+    },
+    /// The upstream no longer returns it for any tag that had it.
+    Removed {
+        /// The digest that the requested tag will serve instead, and the rest of its cooldown.
+        successor: Option<(Digest, Duration)>,
+    },
+    /// The request failed for this reason.
+    Unknown(String),
 }
 
 impl ReleaseAge {
-    /// Returns the rest of the cooldown, or `None` if the digest is not in cooldown.
-    pub fn remaining(&self, minimum: Duration) -> Option<Duration> {
-        let left = minimum.saturating_sub(self.age.unwrap_or_default());
-        (!self.is_approved && !left.is_zero()).then_some(left)
+    /// Returns the facts about a digest that has never been seen.
+    pub fn unseen(digest: Digest) -> ReleaseAge {
+        ReleaseAge {
+            digest,
+            age: None,
+            confirmed: Duration::ZERO,
+            is_approved: false,
+            is_kept: false,
+            presence: Presence::Current { replaced: 0 },
+            date_error: None,
+        }
     }
 
-    /// Returns whether the digest has completed its cooldown without being withdrawn, or is approved.
+    /// Returns whether the digest may be used under `minimum`. Pulls and admission both decide by this.
     pub fn satisfies(&self, minimum: Duration) -> bool {
-        self.remaining(minimum).is_none() && !self.is_withdrawn(minimum)
+        self.confirmed >= minimum || self.is_approved || self.is_kept
     }
 
-    fn is_withdrawn(&self, minimum: Duration) -> bool {
-        !self.is_approved && self.withdrawn_after.is_some_and(|completed| completed < minimum)
+    /// Returns the time until a response of the upstream can confirm the digest.
+    pub fn remaining(&self, minimum: Duration) -> Duration {
+        minimum.saturating_sub(self.age.unwrap_or_default())
+    }
+
+    /// Returns whether the digest only lacks that response.
+    pub fn is_due(&self, minimum: Duration) -> bool {
+        self.confirmed < minimum && self.remaining(minimum).is_zero()
+    }
+
+    /// Describes a digest that a tag is held back from.
+    pub fn notice(&self, minimum: Duration) -> String {
+        match self.remaining(minimum) {
+            Duration::ZERO => format!("{} is available once the upstream confirms it", self.digest),
+            left => format!("{} is available in {}", self.digest, brief(left)),
+        }
     }
 
     /// Returns why the digest in `repository` cannot be used and what to do, or `None` if it can be used.
     pub fn explain(&self, repository: &str, minimum: Duration) -> Option<String> {
-        let digest = self.digest;
-        let approve = format!("run `trow cooldown approve {repository}@{digest} --reason TEXT`");
-        if self.is_withdrawn(minimum) {
-            return Some(format!(
-                "the upstream removed {digest} from this tag, possibly during its cooldown; use another release, or \
-                 {approve}"
-            ));
+        if self.satisfies(minimum) {
+            return None;
         }
-        let left = brief(self.remaining(minimum)?);
-        let age =
-            self.age.map_or_else(|| "new to this registry".to_owned(), |age| format!("{} old", brief(age)));
-        Some(format!("{digest} is {age}; wait {left}, or {approve}"))
+        let (digest, left) = (self.digest, self.remaining(minimum));
+        let approve = format!("run `trow cooldown approve {repository}@{digest} --reason TEXT`");
+        let removed = format!("the upstream removed {digest} before Trow saw it reach this age");
+        let age = match (self.age, &self.date_error) {
+            (None, _) => format!("{digest} is new to this registry"),
+            (Some(age), None) => format!("{digest} is {} old", brief(age)),
+            (Some(age), Some(why)) => format!(
+                "{digest} was first seen {} ago, and the lookup of its date on Docker Hub failed ({why})",
+                brief(age)
+            ),
+        };
+        Some(match &self.presence {
+            Presence::Removed { successor: Some((newer, left)) } => {
+                format!("{removed}; wait {} until the tag advances to {newer}", brief(*left))
+            }
+            Presence::Removed { successor: None } => {
+                format!(
+                    "{removed}, so it stays denied; use another release, or if you trust this one, {approve}"
+                )
+            }
+            Presence::Unknown(why) => format!(
+                "{age}, and the upstream must confirm that it still has it: {why}; restore access to the upstream, or \
+                 {approve}"
+            ),
+            Presence::Current { .. } if left.is_zero() => {
+                format!(
+                    "{age}, but no response of the upstream at this age is recorded yet; try again, or {approve}"
+                )
+            }
+            Presence::Current { replaced } if *replaced >= REPLACED_MAX => format!(
+                "{age}, and the tag's last {replaced} releases were replaced during their cooldown; give the image a \
+                 shorter minimum, or {approve}"
+            ),
+            Presence::Current { .. } => format!("{age}; wait {}, or {approve}", brief(left)),
+        })
     }
 }
 
@@ -70,9 +143,11 @@ pub(super) fn check(
     age: &Fact<Option<ReleaseAge>>,
 ) -> Option<(Denial, String)> {
     match age.known() {
-        Ok(Some(age)) => age
-            .explain(&format!("{}/{}", image.host, image.path), minimum)
-            .map(|why| (Denial::InCooldown, why)),
+        Ok(Some(age)) => {
+            let is_unknown = matches!(age.presence, Presence::Unknown(_)) && age.remaining(minimum).is_zero();
+            let denial = if is_unknown { Denial::LookupFailed } else { Denial::InCooldown };
+            age.explain(&format!("{}/{}", image.host, image.path), minimum).map(|why| (denial, why))
+        }
         Ok(None) => {
             Some((Denial::ImageNotFound, "image not found, so its age is unknown: check the name".to_owned()))
         }
@@ -88,8 +163,7 @@ pub(super) fn parse(reader: &mut Reader, section: &Fields<'_>) -> Option<Duratio
         Value::Text(text) => duration::parse(text).map_err(|why| why.to_string()),
         _ => Err("expected a duration with a unit, such as 3d".to_owned()),
     };
-    let too_long =
-        || format!("must be at most {}, because unused cached images expire", brief(RELEASE_AGE_MAX));
+    let too_long = || format!("must be at most {}", brief(RELEASE_AGE_MAX));
     let parsed = parsed.and_then(|age| if age > RELEASE_AGE_MAX { Err(too_long()) } else { Ok(age) });
     parsed.map_err(|why| reader.error(&place.field, place.node.at, why)).ok()
 }
@@ -101,10 +175,34 @@ impl NamespacePolicy {
     }
 }
 
+impl EffectivePolicy<'_> {
+    /// Returns the minimum for an upstream image, in any mode.
+    pub fn release_age(self, image: &ImageName) -> Duration {
+        self.settings.release_age_for(self.settings.rule_for(image))
+    }
+
+    /// Returns the minimum for an upstream image, or zero if it is not enforced.
+    pub fn enforced_release_age(self, image: &ImageName) -> Duration {
+        if self.settings.mode == Mode::Enforce { self.release_age(image) } else { Duration::ZERO }
+    }
+}
+
+impl Scope<'_> {
+    /// Returns the longest minimum that may be enforced for an upstream image.
+    pub fn enforced_release_age(&self, image: &ImageName) -> Duration {
+        self.possible().map(|policy| policy.enforced_release_age(image)).max().unwrap_or_default()
+    }
+}
+
 impl Policy {
     /// Returns the longest `minimumReleaseAge` in the policy, which is zero if the policy has none.
     pub fn longest_release_age(&self) -> Duration {
-        self.longest_release_age
+        self.release_ages.last().copied().unwrap_or_default()
+    }
+
+    /// Returns each `minimumReleaseAge` in the policy.
+    pub fn all_release_ages(&self) -> impl Iterator<Item = Duration> {
+        self.release_ages.iter().copied()
     }
 
     /// Returns each minimum that applies to an upstream image in some namespace, in any mode.
@@ -157,10 +255,9 @@ mutate: {tagToDigest: true}
 
     fn aged(hours: u32) -> ReleaseAge {
         ReleaseAge {
-            digest: Digest::sha256(b""),
             age: Some(HOUR * hours),
-            is_approved: false,
-            withdrawn_after: None,
+            confirmed: HOUR * hours,
+            ..ReleaseAge::unseen(Digest::sha256(b""))
         }
     }
 
@@ -193,9 +290,9 @@ mutate: {tagToDigest: true}
 
     #[test]
     fn only_an_approval_allows_an_image_without_a_recorded_age() {
-        let unrecorded = ReleaseAge { age: None, ..aged(0) };
+        let unrecorded = ReleaseAge::unseen(Digest::sha256(b""));
         for (age, denial) in [
-            (Fact::Known(Some(unrecorded)), Some(Denial::InCooldown)),
+            (Fact::Known(Some(unrecorded.clone())), Some(Denial::InCooldown)),
             (Fact::Known(Some(ReleaseAge { is_approved: true, ..unrecorded })), None),
             (Fact::Known(None), Some(Denial::ImageNotFound)),
             (Fact::Unknown("timed out".to_owned()), Some(Denial::LookupFailed)),
@@ -205,12 +302,38 @@ mutate: {tagToDigest: true}
     }
 
     #[test]
-    fn a_withdrawn_release_satisfies_only_the_minimums_that_it_completed() {
-        let withdrawn = ReleaseAge { withdrawn_after: Some(HOUR * 72), ..aged(500) };
+    fn a_release_satisfies_only_the_minimums_at_which_the_upstream_returned_it() {
+        let withdrawn =
+            ReleaseAge { confirmed: HOUR * 72, presence: Presence::Removed { successor: None }, ..aged(500) };
         let decision = |namespace, age| decide(namespace, "nginx:1", Fact::Known(Some(age)));
-        assert_eq!(decision("dev", withdrawn).denial, None);
-        assert!(decision("prod", withdrawn).message(None).contains("the upstream removed sha256:"));
-        assert_eq!(decision("prod", ReleaseAge { is_approved: true, ..withdrawn }).denial, None);
+        assert_eq!(decision("dev", withdrawn.clone()).denial, None);
+        assert!(decision("prod", withdrawn.clone()).message(None).contains("the upstream removed sha256:"));
+        assert_eq!(decision("prod", ReleaseAge { is_approved: true, ..withdrawn.clone() }).denial, None);
+        assert_eq!(decision("prod", ReleaseAge { is_kept: true, ..withdrawn }).denial, None);
+    }
+
+    #[test]
+    fn a_denial_says_wait_only_if_waiting_helps() {
+        let newer = Digest::sha256(b"newer");
+        for (hours, presence, helps, denial) in [
+            (4, Presence::Current { replaced: 1 }, true, Denial::InCooldown),
+            (4, Presence::Current { replaced: 2 }, false, Denial::InCooldown),
+            (4, Presence::Removed { successor: None }, false, Denial::InCooldown),
+            (4, Presence::Removed { successor: Some((newer, HOUR)) }, true, Denial::InCooldown),
+            (4, Presence::Unknown("timed out".to_owned()), false, Denial::InCooldown),
+            (99, Presence::Unknown("timed out".to_owned()), false, Denial::LookupFailed),
+            (99, Presence::Current { replaced: 0 }, false, Denial::InCooldown),
+        ] {
+            let age = ReleaseAge { confirmed: HOUR, presence, ..aged(hours) };
+            let decision = decide("dev", "nginx:1", Fact::Known(Some(age)));
+            assert_eq!(
+                (decision.why.contains("wait"), decision.denial),
+                (helps, Some(denial)),
+                "{}",
+                decision.why
+            );
+            assert!(!decision.why.contains(&format!("@{newer}")), "{}", decision.why);
+        }
     }
 
     #[test]

@@ -15,7 +15,7 @@ use trow_raft_types::Digest;
 
 use super::fixture::Registry;
 
-const REPO: &str = "docker.io/acme/app";
+pub const REPO: &str = "docker.io/acme/app";
 
 fn policy(minimum: &str) -> String {
     format!(
@@ -24,7 +24,7 @@ fn policy(minimum: &str) -> String {
     )
 }
 
-fn release(name: &str) -> Result<Artifact> {
+pub fn release(name: &str) -> Result<Artifact> {
     Artifact::image(&[("release", name.as_bytes())])
 }
 
@@ -33,7 +33,8 @@ async fn hub_api(digest: Digest) -> Result<String> {
     let tag = async move |Path((_, _, _)): Path<(String, String, String)>| {
         axum::Json(json!({ "digest": digest, "tag_last_pushed": "2020-01-01T00:00:00.123456Z" }))
     };
-    let router = axum::Router::new().route("/v2/repositories/{namespace}/{name}/tags/{tag}", get(tag));
+    let router =
+        axum::Router::new().route("/v2/namespaces/{namespace}/repositories/{name}/tags/{tag}", get(tag));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let setting = format!("hub_api = 'http://{}'\n", listener.local_addr()?);
     tokio::spawn(axum::serve(listener, router).into_future());
@@ -41,7 +42,7 @@ async fn hub_api(digest: Digest) -> Result<String> {
 }
 
 /// Checks that all running nodes serve `image` for the tag, and whether they warn of a cooldown.
-async fn serves(registry: &Registry, reference: &str, image: &Artifact, is_held: bool) -> Result<()> {
+pub async fn serves(registry: &Registry, reference: &str, image: &Artifact, is_held: bool) -> Result<()> {
     for node in registry.running() {
         let response = registry.fixture.nodes[node].manifest(&format!("f/{REPO}"), reference).await?;
         ensure!(response.header("docker-content-digest") == Some(&image.digest.to_string()), "{response:?}");
@@ -102,9 +103,10 @@ async fn approvals(registry: &Registry, hub: &Upstream) -> Result<()> {
     fixture.expect_output(0, "audit --type cooldown.changed --output json", "SEC-7").await?;
     fixture.expect_exit(0, &format!("cooldown revoke {by_digest}")).await?;
     registry.expect("shop", &by_tag, Some("minimumReleaseAge \"3d\"")).await?;
+    registry.expect("bank", &by_tag, Some("lookup of its date on Docker Hub failed")).await?;
     registry.set_policy(&policy("5d")).await?;
     registry.expect("shop", &by_tag, Some("minimumReleaseAge \"5d\"")).await?;
-    ensure!(registry.set_policy(&policy("4d")).await?.contains(&format!("such as {by_tag}")));
+    ensure!(registry.set_policy(&policy("4d")).await?.contains("is denied in pulls"));
     fixture
         .expect_output(
             1,
@@ -135,21 +137,19 @@ async fn withdrawal_after_advancing(registry: &Registry, hub: &Upstream) -> Resu
     early.publish(hub, "acme/app", "3")?;
     serves(registry, "3", &early, false).await?;
     hub.remove_tag("acme/app", "3");
-    until("it is marked", WAIT_LIMIT, async || Ok(registry.expect("bank", &by_tag, removed).await.is_ok()))
-        .await?;
-    registry.set_policy(&policy("1s")).await?;
-    until(
-        "it is old enough",
-        WAIT_LIMIT,
-        async || Ok(is_admitted(&format!("{REPO}@{}", early.digest)).await),
-    )
+    until("the removal is seen", WAIT_LIMIT, async || {
+        Ok(registry.expect("bank", &by_tag, removed).await.is_ok())
+    })
     .await?;
-    registry.expect("bank", &format!("{by_tag}@{}", early.digest), removed).await?;
+    registry.set_policy(&policy("1s")).await?;
+    // The upstream still has the manifest, which confirms nothing.
+    let pinned = format!("{by_tag}@{}", early.digest);
+    registry.expect("bank", &format!("{REPO}@{}", early.digest), removed).await?;
+    registry.expect("bank", &pinned, removed).await?;
     registry.expect("shop", &by_tag, None).await?;
     serves(registry, "3", &early, false).await?;
     early.publish(hub, "acme/app", "3")?;
-    let pinned = format!("{by_tag}@{}", early.digest);
-    until("the mark is removed", WAIT_LIMIT, async || Ok(is_admitted(&pinned).await)).await.map(drop)
+    until("the tag confirms it", WAIT_LIMIT, async || Ok(is_admitted(&pinned).await)).await.map(drop)
 }
 
 async fn withdrawal(registry: &mut Registry, hub: &Upstream, old: &Artifact) -> Result<()> {
@@ -158,7 +158,9 @@ async fn withdrawal(registry: &mut Registry, hub: &Upstream, old: &Artifact) -> 
     until("the tag is held back", WAIT_LIMIT, async || Ok(serves(registry, "1", old, true).await.is_ok()))
         .await?;
     registry.fixture.expect_output(0, "cooldown list", &format!("{:.19}, ", old.digest.to_string())).await?;
-    registry.expect("shop", &format!("{REPO}:1"), None).await?;
+    ensure!(registry.warnings("shop", &format!("{REPO}:1")).await?.contains("the Pod has no digest"));
+    ensure!(registry.pinned("shop", &format!("{REPO}:1")).await?.ends_with(&old.digest.to_string()));
+    ensure!(registry.pinned("dev", &format!("{REPO}:1")).await?.ends_with(&bad.digest.to_string()));
     registry
         .fixture
         .expect_output(0, &format!("policy explain {REPO}:1"), &format!("held back  {}", bad.digest))
@@ -167,9 +169,23 @@ async fn withdrawal(registry: &mut Registry, hub: &Upstream, old: &Artifact) -> 
 
     old.publish(hub, "acme/app", "1")?;
     registry.set_policy(&policy("2s")).await?;
-    let has_ended =
-        async || Ok(registry.denial(0, "shop", &format!("{REPO}@{}", bad.digest)).await?.is_none());
+    let withdrawn = format!("{REPO}:1@{}", bad.digest);
+    let has_ended = async || {
+        let explained = registry
+            .fixture
+            .cluster
+            .admin
+            .run(
+                &registry.fixture.cluster.nodes[0].client,
+                &["policy", "explain", &withdrawn, "--output", "json"],
+            )
+            .await?
+            .1;
+        Ok(serde_json::from_str::<serde_json::Value>(&explained)?["decisions"][0]["age_ms"].as_u64()
+            > Some(2000))
+    };
     until("the withdrawn release's cooldown ends", WAIT_LIMIT, has_ended).await?;
+    registry.expect("shop", &withdrawn, Some("the upstream removed")).await?;
     registry.fixture.cluster.nodes[2].kill();
     serves(registry, "1", old, false).await?;
     registry.fixture.cluster.nodes.iter_mut().for_each(|node| node.kill());
@@ -180,5 +196,8 @@ async fn withdrawal(registry: &mut Registry, hub: &Upstream, old: &Artifact) -> 
     until("the tag advances", WAIT_LIMIT, async || Ok(serves(registry, "1", &fixed, false).await.is_ok()))
         .await?;
     registry.expect("shop", &format!("{REPO}:1"), None).await?;
-    registry.expect("bank", &format!("{REPO}:1"), Some("minimumReleaseAge \"21d\"")).await
+    registry.expect("bank", &format!("{REPO}:1"), Some("minimumReleaseAge \"21d\"")).await?;
+    let pinned = registry.pinned("bank", &format!("{REPO}:1")).await?;
+    ensure!(pinned.ends_with(&old.digest.to_string()), "{pinned}");
+    registry.expect("bank", &pinned, None).await
 }

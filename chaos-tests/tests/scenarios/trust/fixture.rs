@@ -1,11 +1,13 @@
 //! A cluster with webhooks in front of a stand-in for an upstream registry.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::test_cluster::{TestCluster, WAIT_LIMIT};
 use chaos_tests::wait::until;
 use chaos_tests::webhook::Decision;
-use serde_json::json;
+use serde_json::{Value, json};
+use trow_kubernetes::testing::FakeApi;
 
 use crate::released::review::{self, Hooks};
 
@@ -16,10 +18,23 @@ pub struct Registry {
 
 impl Registry {
     pub async fn start(nodes: usize, config: &str) -> Result<Registry> {
+        Registry::start_in(None, nodes, config).await
+    }
+
+    /// Starts the nodes, as a StatefulSet if there is a mock Kubernetes API.
+    pub async fn start_in(api: Option<&FakeApi>, nodes: usize, config: &str) -> Result<Registry> {
         let config =
             format!("cache.high = '100%'\ncache.low = '99%'\nsigstore.refresh_interval = '0s'\n{config}");
         let mut cluster = Cluster::prepare(Plan::of(nodes).config(&config)).await?;
         review::listen(&mut cluster)?;
+        if let Some(api) = api {
+            api.scale(0, nodes as i32);
+            let address = api.config().cluster_url.authority().context("no address")?.to_string();
+            let root = cluster.root().to_owned();
+            for (ordinal, node) in cluster.nodes.iter_mut().enumerate() {
+                node.make_pod(ordinal, &address, &root.join(format!("{ordinal}.kubeconfig")))?;
+            }
+        }
         cluster.start_all().await?;
         let hooks = Hooks::of(&mut cluster).await?;
         Ok(Registry { fixture: TestCluster { nodes: cluster.clients(), cluster }, hooks })
@@ -34,16 +49,26 @@ impl Registry {
 
     /// Returns why a node denies a Pod with this image, if it does.
     pub async fn denial(&self, node: usize, namespace: &str, image: &str) -> Result<Option<String>> {
-        let request = json!({
-            "uid": "1", "kind": { "group": "", "kind": "Pod" }, "operation": "CREATE", "namespace": namespace,
-            "userInfo": { "username": "dev" }, "object": { "spec": { "containers": [{ "name": "app", "image": image }] } },
-        });
-        let review =
-            json!({ "apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": request });
+        let review = pod_review(namespace, image);
         Ok(match self.hooks.nodes[node].validate(&review).await? {
             Decision::Allowed => None,
             Decision::Denied(why) => Some(why),
         })
+    }
+
+    /// Returns the image of a Pod after mutation.
+    pub async fn pinned(&self, namespace: &str, image: &str) -> Result<String> {
+        let response = self.hooks.nodes[0].post("mutate-image", &pod_review(namespace, image)).await?;
+        let Some(patch) = response["patch"].as_str() else { return Ok(image.to_owned()) };
+        let patch: Value = serde_json::from_slice(&BASE64_STANDARD.decode(patch)?)?;
+        Ok(patch[0]["value"].as_str().context("no image in the patch")?.to_owned())
+    }
+
+    /// Returns the warnings for a Pod that is admitted.
+    pub async fn warnings(&self, namespace: &str, image: &str) -> Result<String> {
+        let response = self.hooks.nodes[0].post("validate-image", &pod_review(namespace, image)).await?;
+        ensure!(response["allowed"] == true, "{response}");
+        Ok(response["warnings"].to_string())
     }
 
     /// Checks that all running nodes admit the image, or deny it with a message that contains `denied_with`.
@@ -78,4 +103,12 @@ impl Registry {
             .filter(|node| self.fixture.cluster.nodes[*node].pid().is_some())
             .collect()
     }
+}
+
+fn pod_review(namespace: &str, image: &str) -> Value {
+    let request = json!({
+        "uid": "1", "kind": { "group": "", "kind": "Pod" }, "operation": "CREATE", "namespace": namespace,
+        "userInfo": { "username": "dev" }, "object": { "spec": { "containers": [{ "name": "app", "image": image }] } },
+    });
+    json!({ "apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": request })
 }

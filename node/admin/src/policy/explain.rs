@@ -84,6 +84,7 @@ pub(super) async fn explain(r: Request<ExplainImages, ImagePolicy>) -> Result<Ex
     let judge = match request.document {
         Some(draft) => {
             let by = ParsedPolicy::parse(draft, None).await?;
+            r.state.record_releases(&by.policy).await;
             answer.warnings = explainer.warnings(&by.policy)?;
             PolicyEvaluation { explainer, by, before: Some(set) }
         }
@@ -186,6 +187,8 @@ impl PolicyEvaluation<'_> {
                 resolved: resolved.map(|digest| digest.to_string()),
                 adds_digest,
                 before: before.next().map(|before| before.decision.into()),
+                evaluated: details.age.as_ref().map(|age| age.digest.to_string()),
+                age_note: details.age_note,
                 age_ms: details.age.and_then(|age| age.age).map(|age| age.as_millis() as u64),
                 held_back: details.held_back,
                 signatures: details.signatures.into_iter().map(signature).collect(),

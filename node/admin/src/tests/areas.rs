@@ -93,6 +93,7 @@ fn image_policy(stats: StatsCollector, origin: Arc<Mutex<Origin>>) -> policy::Im
         explainer,
         source: Arc::new(move || Box::pin(std::future::ready(origin.lock().clone()))),
         stats,
+        releases: None,
     }
 }
 

@@ -57,6 +57,8 @@ pub struct NamedUse {
     pub namespaces: BTreeSet<String>,
     /// The digests that Pods report for it.
     pub digests: BTreeSet<Digest>,
+    /// The namespaces in which it runs or will run, each with the digests that its unfinished Pods report.
+    pub running: BTreeMap<String, BTreeSet<Digest>>,
 }
 
 /// A function that returns the [`NamedImages`], or `None` unless the list is complete.

@@ -46,7 +46,7 @@ pub use fault::{Fault, UpstreamFailure};
 pub use upstream::{
     HasRequest, HasResponse, KnownCredentials, List, ListRequest, ListResponse, ListedSizeRequest,
     ListedSizeResponse, ManifestRequest, ManifestResponse, PrefetchRequest, PullFailure, PullReport,
-    ReachedRequest, ReachedResponse, UPSTREAM_REPLY_MAX,
+    ReachedRequest, ReachedResponse, TagOrDigest, UPSTREAM_REPLY_MAX,
 };
 
 /// The header with the sealed ticket of the upload.

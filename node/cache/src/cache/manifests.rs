@@ -9,6 +9,7 @@
 
 mod fallback;
 mod fetcher;
+mod held_back;
 #[cfg(test)]
 mod tests;
 

@@ -1,63 +1,125 @@
-//! Removes the records of cooldowns, withdrawals and approvals once no minimum can depend on them.
+//! Removes the records of images that are no longer used, and keeps their number below the limits.
 
-use std::time::Duration;
+use std::collections::HashSet;
 
-use trow_api_oci::cooldown::{Approval, Cooldown, ReleaseDate, Withdrawal, parse_key, release_age};
-use trow_api_oci::records::Record as _;
+use trow_api_oci::cooldown::legacy::{Converted, Cooldown, ReleaseDate, Withdrawal};
+use trow_api_oci::cooldown::{Approval, Consumer, DAY, Kept, Release, Releases, TagHistory, key, parse_key};
+use trow_api_oci::records::{Record, Stored};
 use trow_api_policy::image_policy::RELEASE_AGE_MAX;
-use trow_raft_consensus::{Job, Metadata, blocking};
+use trow_api_spec::image;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::command::{SYSTEM, TRUST_LEVEL};
-use trow_raft_types::limits::RECORD_CHANGES_MAX;
-use trow_raft_types::{Command, RecordChange, Reference, clock};
+use trow_raft_types::{RecordChange, RecordKind, Reference};
 
-use crate::expiry::ExpiryError;
+/// How long a record is kept after its last use, in milliseconds. That time is up to a day old.
+pub(super) const KEEP: u64 = 91 * DAY;
 
-/// The schedule of [`run`].
-pub const JOB: Job =
-    Job { name: "expire cooldowns", interval: Duration::from_secs(3600), level: TRUST_LEVEL };
-
-/// Removes the expired records. One that changes in the meantime is left to the next pass.
-///
-/// # Errors
-/// See [`ExpiryError`].
-pub async fn run(metadata: &Metadata) -> Result<(), ExpiryError> {
-    let view = metadata.local();
-    for changes in blocking(move || expired(&view, clock::now())).await?.chunks(RECORD_CHANGES_MAX) {
-        metadata.propose(SYSTEM, Command::ChangeRecords { changes: changes.to_vec(), audit: None }).await?;
-    }
-    Ok(())
+/// A record that may be removed.
+struct Candidate {
+    key: String,
+    revision: u64,
+    /// Whether something depends on it, whatever its age.
+    is_needed: bool,
+    used: u64,
 }
 
-pub(crate) fn expired(view: &View, now: u64) -> Result<Vec<RecordChange>, StateError> {
-    let is_old = |at: u64| u128::from(now.saturating_sub(at)) > RELEASE_AGE_MAX.as_millis();
-    let (mut changes, mut withdrawals, mut approvals) = (Vec::new(), Vec::new(), Vec::new());
-    Cooldown::scan(view, |key, stored| {
-        changes.extend(is_old(stored.value.at).then(|| Cooldown::KIND.change(key, stored.revision, None)));
-    })?;
-    ReleaseDate::scan(view, |key, stored| {
-        changes.extend(is_old(stored.value.at).then(|| ReleaseDate::KIND.change(key, stored.revision, None)));
-    })?;
-    Withdrawal::scan(view, |key, stored| withdrawals.push((key.to_owned(), stored)))?;
-    for (key, stored) in withdrawals {
-        let Some((name, Reference::Tag(tag))) = parse_key(&key) else { continue };
-        let (repo, digest) = (name.as_stored(), stored.value.digest);
-        let age = release_age(view, repo, digest, now)?;
-        // The release must not be denied again when its approval expires.
-        if view.tag(repo, &tag)?.is_none_or(|row| row.digest != digest)
-            || (age.is_approved && age.age > Some(RELEASE_AGE_MAX))
-        {
-            changes.push(Withdrawal::KIND.change(&key, stored.revision, None));
+/// Returns whether a kind of record is close to its limit.
+pub(super) fn is_crowded(view: &View) -> Result<bool, StateError> {
+    for kind in [Kept::KIND, TagHistory::KIND, Release::KIND] {
+        if excess(kind, view.record_summary(kind)?.count) > 0 {
+            return Ok(true);
         }
     }
-    Approval::scan(view, |key, stored| approvals.push((key.to_owned(), stored.revision)))?;
-    for (key, revision) in approvals {
-        // A manifest that the cache does not record has no age, and depends on its approval for good.
-        if let Some((name, Reference::Digest(digest))) = parse_key(&key)
-            && view.manifest(name.as_stored(), &digest)?.is_some_and(|row| is_old(row.pushed_at))
+    Ok(false)
+}
+
+/// Returns the removals. The expiry of [`Kept`] records depends on the workloads, so here only their limit applies.
+pub(super) fn expired(view: &View, now: u64) -> Result<Vec<RecordChange>, StateError> {
+    let (mut needed, mut kept, mut changes) = (HashSet::new(), Vec::new(), Vec::new());
+    Kept::scan(view, |kept_key, Stored { revision, value }| {
+        if let Some((name, _, digest)) = Kept::parse_key(kept_key) {
+            let references = value.tags.into_keys().map(Reference::Tag).chain([Reference::Digest(digest)]);
+            needed.extend(references.map(|reference| key(name.as_stored(), &reference)));
+        }
+        kept.push(Candidate { key: kept_key.to_owned(), revision, is_needed: true, used: value.used });
+    })?;
+    changes.extend(removals(Kept::KIND, kept, now));
+
+    let is_cached = |key: &str| match parse_key(key) {
+        Some((name, reference)) => Ok(image::resolve(view, name.as_stored(), &reference)?.is_some()),
+        None => Ok::<_, StateError>(false),
+    };
+    let (mut histories, mut releases) = (Vec::new(), Vec::new());
+    for (tag_key, Stored { revision, value }) in all::<TagHistory>(view)? {
+        let used = value.digests.first().map_or(0, |head| head.last).max(value.since);
+        let is_needed = needed.contains(&tag_key) || is_cached(&tag_key)?;
+        if let Some((name, _)) = parse_key(&tag_key).filter(|_| is_needed || now.saturating_sub(used) <= KEEP)
         {
-            changes.push(Approval::KIND.change(&key, revision, None));
+            needed
+                .extend(value.digests.iter().map(|it| key(name.as_stored(), &Reference::Digest(it.digest))));
+        }
+        histories.push(Candidate { key: tag_key, revision, is_needed, used });
+    }
+    changes.extend(removals(TagHistory::KIND, histories, now));
+    for (key, Stored { revision, value }) in all::<Release>(view)? {
+        let (is_needed, used) = (needed.contains(&key) || is_cached(&key)?, value.last.max(value.revoked_at));
+        releases.push(Candidate { key, revision, is_needed, used });
+    }
+    changes.extend(removals(Release::KIND, releases, now));
+
+    for (key, Stored { revision, value }) in all::<Approval>(view)? {
+        let Some((name, Reference::Digest(digest))) = parse_key(&key) else { continue };
+        let age = Releases { view, name: &name, now }.age(digest, Consumer::New)?;
+        let is_unused = age.age.is_none() && !needed.contains(&key) && now.saturating_sub(value.at) > KEEP;
+        // Before the conversion, an age is not recorded yet.
+        let is_confirmed = age.confirmed >= RELEASE_AGE_MAX && view.record(Converted::KIND, "")?.is_some();
+        changes.extend((is_unused || is_confirmed).then(|| Approval::KIND.change(&key, revision, None)));
+    }
+    if view.record(Converted::KIND, "")?.is_some() {
+        for kind in [Cooldown::KIND, Withdrawal::KIND, ReleaseDate::KIND] {
+            view.scan_records(kind, "", &mut |key, row| {
+                changes.push(kind.change(key, row.revision, None));
+                Ok(())
+            })?;
         }
     }
     Ok(changes)
+}
+
+fn all<T: Record>(view: &View) -> Result<Vec<(String, Stored<T>)>, StateError> {
+    let mut records = Vec::new();
+    T::scan(view, |key, stored| records.push((key.to_owned(), stored)))?;
+    Ok(records)
+}
+
+/// Returns how many records must be removed early: above 90% of the limit, enough to reach 80%.
+fn excess(kind: RecordKind, count: u64) -> u64 {
+    if count > kind.limit / 10 * 9 { count - kind.limit / 10 * 8 } else { 0 }
+}
+
+/// Returns the removals of the expired records, and of the least recently used ones if there are too many.
+fn removals(kind: RecordKind, mut candidates: Vec<Candidate>, now: u64) -> Vec<RecordChange> {
+    let excess = excess(kind, candidates.len() as u64) as usize;
+    candidates.sort_by_key(|it| (it.is_needed, it.used));
+    let expired =
+        candidates.iter().take_while(|it| !it.is_needed && now.saturating_sub(it.used) > KEEP).count();
+    candidates.truncate(expired.max(excess));
+    candidates.into_iter().map(|it| kind.change(&it.key, it.revision, None)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn near_the_limit_the_unneeded_and_least_recently_used_records_are_removed_first() {
+        let kind = RecordKind { limit: 20, ..Release::KIND };
+        let removed = |count: u64, now| -> Vec<String> {
+            let candidate =
+                |used| Candidate { key: format!("{used}"), revision: 1, is_needed: used < 2, used };
+            removals(kind, (0..count).map(candidate).collect(), now).into_iter().map(|it| it.key).collect()
+        };
+        assert_eq!(removed(18, 100), [""; 0]);
+        assert_eq!(removed(19, 100), ["2", "3", "4"]);
+        assert_eq!(removed(18, KEEP + 4), ["2", "3"]);
+    }
 }

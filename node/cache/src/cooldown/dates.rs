@@ -20,7 +20,7 @@ use crate::upstream::{Registries, UpstreamError};
 /// How long a peer is asked first, once it has had the response that this node failed to get.
 const FAILURE_TTL: Duration = Duration::from_secs(600);
 /// Only a peer that has sent a status within this time is asked.
-const STATUS_AGE: Duration = Duration::from_secs(2);
+pub(super) const STATUS_AGE: Duration = Duration::from_secs(2);
 
 /// The result of [`Registries::release_date`].
 type Lookup = Result<Option<u64>, UpstreamError>;
@@ -30,7 +30,7 @@ type AskPeer = Arc<dyn Fn(GetDate) -> BoxFuture<'static, Option<Response>> + Sen
 /// The source of release dates. Clones share the state.
 #[derive(Clone)]
 pub struct ReleaseDates {
-    registries: Registries,
+    pub(super) registries: Registries,
     ask_peer: AskPeer,
     failure: LocalFailure,
 }

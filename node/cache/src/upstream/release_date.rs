@@ -34,12 +34,21 @@ impl Registries {
         let registry = self.registry(name)?;
         let transport = registry.transport();
         let Some(api) = transport.settings.hub_api_of(name.host()) else { return Ok(None) };
-        let path = format!("v2/repositories/{}/tags/{tag}", name.repo());
+        let Some((namespace, repo)) = name.repo().as_str().split_once('/') else { return Ok(None) };
+        let get = async |path: String| {
+            transport.download(RequestKind::ReleaseDate, api.clone(), &path, RESPONSE_MAX).await
+        };
+        let query = async {
+            match get(format!("v2/namespaces/{namespace}/repositories/{repo}/tags/{tag}")).await? {
+                Some(body) => Ok(Some(body)),
+                // A proxy that `hub_api` names may forward only Docker Hub's older path.
+                None => Ok(get(format!("v2/repositories/{namespace}/{repo}/tags/{tag}"))
+                    .await
+                    .unwrap_or_default()),
+            }
+        };
         // A pull may be waiting, and can do without the date.
-        let query = tokio::time::timeout(
-            transport.settings.timeout / 4,
-            transport.download(RequestKind::ReleaseDate, api, &path, RESPONSE_MAX),
-        );
+        let query = tokio::time::timeout(transport.settings.timeout / 4, query);
         let body = query
             .await
             .unwrap_or_else(|_| Err(UpstreamError::unavailable(name.host(), "timed out", RETRY)))?;

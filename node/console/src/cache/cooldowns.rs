@@ -82,8 +82,11 @@ fn image_row(visit: &PageRequest, image: &CooldownImage) -> Markup {
             span.name { (markup::repo_name(&image.repository)) @if let Some(tag) = &image.tag { ":" (tag) } }
             " " span.mono.soft { (markup::short_digest(&image.digest.to_string())) }
         }
-        td.wide-only { (period(image.age_ms)) }
-        td { (period(Some(image.remaining_ms))) }
+        td.wide-only {
+            (period(image.age_ms))
+            @if let Some(why) = &image.date_error { " " span.soft title=(why) { "(date lookup failed)" } }
+        }
+        td { (image.remaining()) }
         td.wide-only { (image.pulls()) }
         td.n { @if may_change(visit) {
             a href=(visit.link_here(&[("do", "approve"), ("image", &name)])) aria-label={ "Approve " (name) } { "Approve" }

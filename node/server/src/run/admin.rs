@@ -49,6 +49,7 @@ pub(super) fn state(
         Arc::new(RecheckWarnings),
         Arc::new(content.scans.clone()),
         Arc::new(content.trust_roots.clone()),
+        Arc::new(content.cooldowns.clone()),
         Arc::new(PolicyWarnings::new(content.explainer.clone())),
     ];
     Admin {
@@ -59,6 +60,7 @@ pub(super) fn state(
         image_policy: Arc::new(ImagePolicy {
             explainer: content.explainer.clone(),
             source: kubernetes::policy_origin(kubernetes),
+            releases: Some(content.release_jobs.clone()),
             stats: content.stats.clone(),
         }),
         retention: Arc::new(images.clone()),

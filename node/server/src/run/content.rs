@@ -25,7 +25,7 @@ use trow_blobs::slow_disks::{DiskWatch, SlowDisks};
 use trow_blobs::store::Store;
 use trow_blobs::{ClusterBlobs, ClusterState, gc, store_health};
 use trow_cache::cache::{self, Cache, CachedOnly};
-use trow_cache::cooldown::{Cooldowns, ReleaseDates};
+use trow_cache::cooldown::{Cooldowns, ReleaseDates, ReleaseJobParts, ReleaseJobs};
 use trow_cache::eviction::Evictor;
 use trow_cache::in_use::{ImagesInUse, InUseParts};
 use trow_cache::signatures::RequiredSignatures;
@@ -60,6 +60,7 @@ pub(super) struct Content {
     /// Applies the minimum release age to upstream tags.
     pub cooldowns: Cooldowns,
     pub release_dates: ReleaseDates,
+    pub release_jobs: ReleaseJobs,
     /// The trust roots for keyless signatures.
     pub trust_roots: TrustRoots,
     /// Sends JSON calls to the members.
@@ -162,7 +163,8 @@ pub(super) fn build(
         cluster_state.clone(),
         release_dates.clone(),
         config.scan.databases(&registries.prefixes()),
-    );
+    )
+    .with_peers(cluster.peers.clone(), calls.clone());
     let cache = Cache::new(cache::CacheParts {
         me: me.id,
         store: store.clone(),
@@ -212,11 +214,24 @@ pub(super) fn build(
         anonymous_pull: config.auth.anonymous_pull,
     });
     let access = upstream_access.clone();
+    let list = workloads.clone().map(|watch| Arc::new(move || watch.named_images()) as ListNamedImages);
+    let labelled = namespaces.clone();
+    let release_jobs = ReleaseJobs::new(ReleaseJobParts {
+        metadata: metadata.clone(),
+        calls: calls.clone(),
+        cooldowns: cooldowns.clone(),
+        list: list.clone(),
+        resolver: RepositoryResolver::new(&config.server.hostnames, &registries.prefixes()),
+        labels: Box::new(move |namespace| {
+            let namespaces = labelled.clone();
+            Box::pin(async move { namespaces.labels(&namespace).await })
+        }),
+    });
     let in_use = ImagesInUse::new(InUseParts {
         metadata: metadata.clone(),
         calls: calls.clone(),
         cache: cache.clone(),
-        list: workloads.clone().map(|watch| Arc::new(move || watch.named_images()) as ListNamedImages),
+        list,
         resolver: RepositoryResolver::new(&config.server.hostnames, &registries.prefixes()),
         requires_login: Box::new(move |name| access.requires_login(name)),
         signatures: signatures.clone(),
@@ -252,6 +267,7 @@ pub(super) fn build(
             signatures,
             cooldowns,
             release_dates,
+            release_jobs,
             trust_roots: TrustRoots::new(metadata.clone(), registries.clone(), config.trust_root_refresh),
             calls,
             registries,
@@ -296,6 +312,7 @@ impl Maintenance {
         tasks.spawn(content.cache.credential_sync.clone().run());
         tasks.spawn(content.cache.clone().complete_images(content.signatures.clone()));
         tasks.spawn(content.in_use.clone().run());
+        tasks.spawn(content.release_jobs.clone().run());
         tasks.spawn(content.cache.egress_watch.clone().run());
     }
 }

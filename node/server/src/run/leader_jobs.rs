@@ -7,7 +7,7 @@ use trow_api_admin::types::gc::GcResult;
 use trow_blobs::gc::in_use::{self, ListWorkloads};
 use trow_blobs::gc::steps::{GcError, StepRunner};
 use trow_blobs::gc::{GcMetrics, IN_USE_INTERVAL, POLL_INTERVAL, Settings, migration, retention, unused};
-use trow_cache::{cooldown, expiry};
+use trow_cache::expiry;
 use trow_raft_consensus::{Job, Metadata};
 use trow_raft_types::command::RECLAIM_LEVEL;
 use trow_scan::cleanup;
@@ -31,7 +31,6 @@ pub(super) async fn run(
             .every(gc("apply retention", settings.interval), || retention::run(steps, settings, workloads)),
         metadata.every(gc("collect garbage", settings.interval), || collect_garbage(steps, settings, &meter)),
         metadata.every(expiry::JOB, || expiry::run(&metadata)),
-        metadata.every(cooldown::cleanup::JOB, || cooldown::cleanup::run(&metadata)),
         metadata.every(cleanup::JOB, || cleanup::run(&metadata)),
     );
 }

@@ -32,11 +32,8 @@ impl Completer {
         let (repo, key) = (name.as_stored(), MovedTag::key(name.as_stored(), tag));
         let mut platforms = self.cached_platforms(name, from.digest).await?;
         let mut previous = Some(Previous { digest: from.digest, replaced_at: clock::now() });
-        let reference = Reference::Tag(tag.clone());
-        let age = self.cooldowns.age_under(name, &reference, from.digest).map_err(errors::from_state)?;
-        let minimum = self.cooldowns.longest_minimum(name, &reference).map_err(errors::from_state)?;
-        let is_withdrawn = minimum.is_some_and(|minimum| !age.satisfies(minimum));
-        previous.take_if(|_| platforms.is_empty() || is_withdrawn);
+        let was_released = self.cooldowns.was_released(name, tag, from.digest).map_err(errors::from_state)?;
+        previous.take_if(|_| platforms.is_empty() || !was_released);
 
         let stored = MovedTag::get(&self.local.state()?, &key).map_err(errors::from_state)?;
         let base = stored.as_ref().map_or(0, |stored| stored.revision);
@@ -112,7 +109,7 @@ impl Completer {
     }
 
     /// Returns the platforms of which all layers are cached. While a node is unreachable, one layer is enough.
-    async fn cached_platforms(
+    pub(in crate::cache) async fn cached_platforms(
         &self,
         name: &UpstreamName,
         root: Digest,

@@ -14,7 +14,7 @@ use super::fetcher::{ManifestFetcher, is_outage};
 use crate::cache::errors;
 use crate::cache::local_manifests::LocalManifests;
 use crate::cache::pulls::PullLog;
-use crate::moved_tag::{MovedTag, Previous};
+use crate::moved_tag::MovedTag;
 use crate::platform_images::{PlatformImage, select};
 
 /// How long before and after the end of a layer another request of the same pull can start. Clients download several
@@ -42,7 +42,7 @@ impl ManifestFetcher {
         };
         let Some(why) = why else { return Ok(None) };
         if has_client_pulled(&self.local, &self.pulls, repo, &moved)?
-            || !self.was_released(name, reference, previous)?
+            || !self.cooldowns.was_released(name, tag, previous.digest).map_err(errors::from_state)?
         {
             return Ok(None);
         }
@@ -63,22 +63,6 @@ impl ManifestFetcher {
         let mut failures = parts.filter_map(|part| self.pulls.failure(name.as_stored(), part));
         let follows_deletes = self.registries.rules(name).follow_deletes;
         Ok(failures.find(|failure| !(failure.is_missing && follows_deletes)).map(|failure| failure.why))
-    }
-
-    /// Returns whether the image had every minimum release age of the tag when it was replaced.
-    fn was_released(
-        &self,
-        name: &UpstreamName,
-        reference: &Reference,
-        previous: Previous,
-    ) -> Result<bool, PullError> {
-        let Some(minimum) = self.cooldowns.longest_minimum(name, reference).map_err(errors::from_state)?
-        else {
-            return Ok(true);
-        };
-        let age =
-            self.cooldowns.age(name, previous.digest, previous.replaced_at).map_err(errors::from_state)?;
-        Ok(age.satisfies(minimum))
     }
 }
 

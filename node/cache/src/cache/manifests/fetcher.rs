@@ -3,9 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trow_api_oci::cooldown::never_ages;
 use trow_api_oci::upstreams::{PullError, PulledManifest};
-use trow_api_policy::duration::brief;
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Reference};
 
@@ -37,9 +35,9 @@ pub struct ManifestFetcher {
 }
 
 #[derive(Clone, Copy)]
-struct Request<'a> {
-    name: &'a UpstreamName,
-    reference: &'a Reference,
+pub(super) struct Request<'a> {
+    pub name: &'a UpstreamName,
+    pub reference: &'a Reference,
     /// Whether to omit the body.
     head: bool,
     rules: &'a RepoRules,
@@ -57,56 +55,13 @@ impl ManifestFetcher {
         let request = Request { name, reference, head, rules };
         match reference {
             Reference::Digest(digest) => self.by_digest(request, digest).await,
-            Reference::Tag(_) => {
-                let pulled = self.by_tag(request).await?;
-                self.apply_cooldown(
-                    request,
-                    self.fall_back(name, reference, head, &pulled)?.unwrap_or(pulled),
-                )
+            Reference::Tag(tag) => {
+                let (pulled, cooldown) = self.apply_minimum(request, tag, self.by_tag(request).await).await?;
+                Ok(PulledManifest {
+                    cooldown,
+                    ..self.fall_back(name, reference, head, &pulled)?.unwrap_or(pulled)
+                })
             }
-        }
-    }
-
-    /// Denies a tag whose cached digest is in cooldown or withdrawn, and adds the notice to one that is held back.
-    fn apply_cooldown(
-        &self,
-        request: Request<'_>,
-        pulled: PulledManifest,
-    ) -> Result<PulledManifest, PullError> {
-        let Request { name, reference, .. } = request;
-        let Some(minimum) = self.cooldowns.minimum(name, reference).map_err(errors::from_state)? else {
-            return Ok(pulled);
-        };
-        let age = |digest| self.cooldowns.age_under(name, reference, digest).map_err(errors::from_state);
-        let (recorded, memory) = self.tags.lookup(name, reference)?;
-        let held = memory.held(recorded);
-        if !age(pulled.digest)?.satisfies(minimum) {
-            return Err(self.cooldown_error(request, held.unwrap_or(pulled.digest)));
-        }
-        let Some(newer) = held else { return Ok(pulled) };
-        let cooldown =
-            age(newer)?.remaining(minimum).map(|left| format!("{newer} is available in {}", brief(left)));
-        Ok(PulledManifest { cooldown, ..pulled })
-    }
-
-    /// Returns the error for a tag that points to `digest`, which is in cooldown.
-    fn cooldown_error(&self, request: Request<'_>, digest: Digest) -> PullError {
-        let Request { name, reference, .. } = request;
-        let explain = || {
-            let minimum = self.cooldowns.minimum(name, reference)?.unwrap_or_default();
-            let age = self.cooldowns.age_under(name, reference, digest)?;
-            let size =
-                self.local.get(name.as_stored(), &digest).ok().flatten().map_or(0, |it| it.bytes.len());
-            let why = never_ages(name, &age, size as u64).or_else(|| age.explain(&name.to_string(), minimum));
-            Ok(why.map(|why| {
-                format!("{name}:{reference} is denied by minimumReleaseAge {:?}: {why}", brief(minimum))
-            }))
-        };
-        match explain() {
-            Ok(Some(why)) => PullError::InCooldown { digest, why },
-            // The cooldown has just ended.
-            Ok(None) => timeout_error(name),
-            Err(error) => errors::from_state(error),
         }
     }
 
@@ -236,8 +191,8 @@ impl ManifestFetcher {
                 self.serve(request, &recorded.digest, Some(Stale::Deleted)).await
             }
             (Some(Resolution::NotFound), _) => Err(PullError::NotFound),
-            (Some(Resolution::Held(digest)), None) => Err(self.cooldown_error(request, *digest)),
-            (Some(Resolution::Held(_)) | None, Some(recorded)) => {
+            (Some(Resolution::Held { digest, .. }), None) => Err(self.cooldown_error(request, *digest)),
+            (Some(Resolution::Held { .. }) | None, Some(recorded)) => {
                 self.serve(request, &recorded.digest, None).await
             }
             (None, None) => Err(timeout_error(name)),
@@ -245,7 +200,7 @@ impl ManifestFetcher {
     }
 
     /// Serves the manifest `digest`, fetching it if it is not cached.
-    async fn serve(
+    pub(super) async fn serve(
         &self,
         request: Request<'_>,
         digest: &Digest,
@@ -308,7 +263,7 @@ fn not_cached(name: &UpstreamName, stale: Option<Stale>) -> PullError {
     }
 }
 
-fn timeout_error(name: &UpstreamName) -> PullError {
+pub(super) fn timeout_error(name: &UpstreamName) -> PullError {
     let why = format!("upstream {}: no response yet", name.host());
     PullError::Unavailable { why, retry: RETRY }
 }

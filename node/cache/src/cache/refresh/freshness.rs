@@ -62,7 +62,12 @@ pub enum Resolution {
         size: u64,
     },
     /// The tag points to this digest, which was in cooldown at the time of the request.
-    Held(Digest),
+    Held {
+        /// The digest.
+        digest: Digest,
+        /// Whether its cooldown had ended, but the response could not be recorded.
+        was_due: bool,
+    },
     /// The reference does not exist.
     NotFound,
 }
@@ -180,8 +185,8 @@ impl LastResponse {
                 tag.digest == *digest || tag.revision <= self.revision
             }
             (Resolution::Found { .. }, None) => self.revision == 0,
-            (Resolution::NotFound | Resolution::Held(_), Some(tag)) => tag.revision <= self.revision,
-            (Resolution::NotFound | Resolution::Held(_), None) => true,
+            (Resolution::NotFound | Resolution::Held { .. }, Some(tag)) => tag.revision <= self.revision,
+            (Resolution::NotFound | Resolution::Held { .. }, None) => true,
         }
     }
 
@@ -203,7 +208,7 @@ impl ReferenceStatus {
     /// Returns the digest in cooldown that the upstream last returned for the tag.
     pub fn held(&self, tag: Option<RecordedTag>) -> Option<Digest> {
         match self.valid(tag)?.resolution {
-            Resolution::Held(digest) => Some(digest),
+            Resolution::Held { digest, .. } => Some(digest),
             Resolution::Found { .. } | Resolution::NotFound => None,
         }
     }
@@ -224,7 +229,7 @@ pub fn decide(
     let cached = match last.map(|last| &last.resolution) {
         Some(Resolution::Found { digest, .. }) => Some(*digest),
         Some(Resolution::NotFound) if rules.follow_deletes => None,
-        Some(Resolution::NotFound | Resolution::Held(_)) | None => tag.map(|tag| tag.digest),
+        Some(Resolution::NotFound | Resolution::Held { .. }) | None => tag.map(|tag| tag.digest),
     };
     if rules.offline {
         let serve = |digest| TagAction::Serve { digest, stale: Some(Stale::Offline), refresh: false };

@@ -13,7 +13,6 @@ use backon::Retryable as _;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, broadcast};
 use tracing::debug;
-use trow_api_oci::cooldown::RECORDED_MAX;
 use trow_api_spec::UpstreamName;
 use trow_blobs::ClusterState;
 use trow_raft_types::command::NewManifest;
@@ -24,6 +23,9 @@ use crate::cache::local_manifests::{LocalManifests, RecordedTag};
 use crate::cache::metrics::{ManifestMetrics, RecordResult};
 use attempt::{AttemptOutcome, Proposer};
 
+/// The size limit in bytes for a recorded manifest, about a hundred times the usual size. Larger ones could be used to
+/// fill the log and metadata store of every node.
+const RECORDED_MAX: usize = 1 << 20;
 /// The maximum number of concurrent proposals, which share the Raft log with pushes.
 const CONCURRENCY: usize = 32;
 /// The maximum total size of manifests waiting to be recorded, in bytes.

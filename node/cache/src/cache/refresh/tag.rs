@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use rand::Rng as _;
 use tracing::info;
+use trow_api_oci::cooldown::Response;
 use trow_api_oci::upstreams::PullError;
 use trow_api_spec::UpstreamName;
 use trow_api_spec::manifest::kind;
@@ -24,7 +25,7 @@ use crate::cache::local_manifests::recent::UpstreamManifest;
 use crate::cache::local_manifests::{LocalManifests, RecordedTag};
 use crate::cache::metrics::{ManifestMetrics, RefreshResult};
 use crate::cache::single_flight::{Flight, SingleFlight};
-use crate::cooldown::Cooldowns;
+use crate::cooldown::{Cooldowns, Hold};
 use crate::moved_tag::MovedTag;
 use crate::upstream::{ManifestInfo, Registries, UnavailableCause, UpstreamError};
 
@@ -142,11 +143,13 @@ impl TagRefresh {
             Reference::Tag(tag) => self.local.tag(name.as_stored(), tag)?,
             Reference::Digest(_) => None,
         };
-        // The release may have been withdrawn since, so the end of its cooldown requires a new response.
-        if let Some(digest) = memory.held(tag)
-            && !self.cooldowns.is_held(name, reference, digest, clock::now()).map_err(errors::from_state)?
-        {
-            memory.last_response = None;
+        // Only a response from after its cooldown confirms a release.
+        if let Some(&Resolution::Held { digest, was_due }) = memory.valid(tag).map(|last| &last.resolution) {
+            let hold =
+                self.cooldowns.hold(name, reference, digest, clock::now()).map_err(errors::from_state)?;
+            if hold.is_none_or(|hold| hold.is_due && !was_due) {
+                memory.last_response = None;
+            }
         }
         if let (Reference::Tag(name_of_tag), Some(recorded), Some(last)) =
             (reference, tag, &memory.last_response)
@@ -226,7 +229,7 @@ impl TagRefresh {
         {
             return Ok(());
         }
-        let is_held = self.observe(name, reference, Some(digest), before).await?;
+        let hold = self.observe(name, reference, Some(digest), before).await?;
         if !kind::is_manifest_type(&media_type) {
             // The upstream did not send a manifest media type, but clients rely on it in a HEAD response.
             // Read it from the manifest.
@@ -239,8 +242,10 @@ impl TagRefresh {
             };
         }
         let percent = rand::rng().random_range(FRESHNESS_PERCENT);
-        let answer =
-            if is_held { Resolution::Held(digest) } else { Resolution::Found { digest, media_type, size } };
+        let answer = match &hold {
+            Some(hold) => Resolution::Held { digest, was_due: hold.is_due },
+            None => Resolution::Found { digest, media_type, size },
+        };
         let revision = before.revision();
         let answer =
             LastResponse { resolution: answer, requested_at: before.requested_at, revision, percent };
@@ -252,29 +257,29 @@ impl TagRefresh {
             RefreshResult::Moved
         });
         if before.tag.is_none_or(|tag| tag.digest != digest) && self.local.has(name.as_stored(), &digest) {
-            // Recording the manifest starts its cooldown.
             self.recorder
-                .record(name, NewRecord { digest, tag: (!is_held).then(|| (tag.clone(), revision)) });
+                .record(name, NewRecord { digest, tag: hold.is_none().then(|| (tag.clone(), revision)) });
         }
         Ok(())
     }
 
-    /// Records the response for a tag with a minimum release age. Returns whether the tag must not advance to it.
+    /// Records the response for a tag with a minimum release age. Returns a hold if the tag must not advance to it.
     async fn observe(
         &self,
         name: &UpstreamName,
         reference: &Reference,
         digest: Option<Digest>,
         before: &PriorState,
-    ) -> Result<bool, UpstreamError> {
+    ) -> Result<Option<Hold>, UpstreamError> {
         let failed = |cause| UpstreamError::Bad(errors::from_state(cause).to_string());
-        if let (Reference::Tag(tag), Some(_)) = (reference, before.minimum) {
-            self.cooldowns.observe(name, tag, digest).await.map_err(failed)?;
+        if before.minimum.is_some() {
+            let response =
+                Response { reference: reference.clone(), digest, requested_at: before.wall_time, date: None };
+            self.cooldowns.observe_briefly(name, response).await.map_err(failed)?;
         }
-        match digest.filter(|digest| before.tag.is_none_or(|tag| tag.digest != *digest)) {
-            Some(digest) => self.cooldowns.is_held(name, reference, digest, before.wall_time).map_err(failed),
-            None => Ok(false),
-        }
+        digest.map_or(Ok(None), |digest| {
+            self.cooldowns.hold(name, reference, digest, before.wall_time).map_err(failed)
+        })
     }
 
     /// Downloads the manifest that the upstream resolved to. Returns `None` if this node is shutting down.

@@ -1,0 +1,87 @@
+//! Reads the records of versions that measured an age from the cached manifest, and marked withdrawn releases.
+
+use serde::{Deserialize, Serialize};
+use trow_raft_state::StateError;
+use trow_raft_types::{Digest, RecordClass, RecordKind, Reference};
+
+use super::{Release, Releases, key};
+use crate::records::Record;
+
+/// A digest that was requested while it was in cooldown. The key is the requested tag or digest.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Cooldown {
+    /// The digest that the upstream last returned.
+    pub digest: Digest,
+    /// When it first did so.
+    pub at: u64,
+    /// The age at which the upstream is known to have still returned it.
+    #[serde(default)]
+    pub confirmed_ms: u64,
+}
+
+impl Record for Cooldown {
+    const KIND: RecordKind = RecordKind { name: "cooldown", class: RecordClass::BackedUp, limit: 10_000 };
+}
+
+/// A digest that a tag advanced to early, and that the upstream then stopped returning for it. The key is the tag.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Withdrawal {
+    /// The digest.
+    pub digest: Digest,
+    /// The longest cooldown that it is known to have completed.
+    pub after_ms: u64,
+}
+
+impl Record for Withdrawal {
+    const KIND: RecordKind = RecordKind { name: "withdrawal", class: RecordClass::BackedUp, limit: 10_000 };
+}
+
+/// Docker Hub's date for a digest.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ReleaseDate {
+    /// The time of the push.
+    pub published: u64,
+}
+
+impl Record for ReleaseDate {
+    const KIND: RecordKind = RecordKind { name: "release-date", class: RecordClass::BackedUp, limit: 50_000 };
+}
+
+/// Exists once the ages of earlier versions have been converted. The key is empty.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Converted {}
+
+impl Record for Converted {
+    const KIND: RecordKind = RecordKind { name: "release-format", class: RecordClass::BackedUp, limit: 1 };
+}
+
+impl Releases<'_> {
+    /// Adds the records of earlier versions to `release`. `is_new` means that it has never been stored.
+    pub(super) fn add_legacy(
+        &self,
+        digest: Digest,
+        release: &mut Release,
+        is_new: bool,
+    ) -> Result<(), StateError> {
+        if self.view.record(Converted::KIND, "")?.is_some() {
+            return Ok(());
+        }
+        let date = ReleaseDate::get(self.view, &self.digest_key(digest))?.map(|it| it.value.published);
+        release.first = release.first.into_iter().chain(date).min();
+        // Those versions accepted a digest by its age alone, unless one of these records said otherwise.
+        let mut limits = Vec::new();
+        for tag in &release.tags {
+            let key = key(self.repo(), &Reference::Tag(tag.clone()));
+            let cooldown = Cooldown::get(self.view, &key)?.filter(|it| it.value.digest == digest);
+            limits.extend(cooldown.map(|it| it.value.confirmed_ms));
+            if let Some(mark) = Withdrawal::get(self.view, &key)?.filter(|it| it.value.digest == digest) {
+                limits.push(mark.value.after_ms);
+                release.revoked_at = release.revoked_at.max(1);
+            }
+        }
+        if let Some(first) = release.first.filter(|_| is_new) {
+            release.last = limits.into_iter().min().map_or(self.now, |age| first.saturating_add(age));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,130 @@
+//! A minimum release age stops no running workload, and lets tags advance.
+
+use anyhow::{Result, ensure};
+use chaos_tests::report::scenario;
+use chaos_tests::scan::Artifact;
+use chaos_tests::test_cluster::{LIMIT, WAIT_LIMIT};
+use chaos_tests::upstream::Upstream;
+use chaos_tests::wait::until;
+use serde_json::json;
+use trow_kubernetes::testing::FakeApi;
+
+use super::cooldown::{release, serves};
+use super::fixture::Registry;
+
+const TAGGED: &str = "docker.io/acme/app:1";
+
+fn policy(rest: &str) -> String {
+    format!("version: 1\ndefault: allow\nmutate: {{tagToDigest: true}}\n{rest}\n")
+}
+
+/// Returns the settings for an upstream whose API has no dates.
+fn settings(upstream: &Upstream) -> String {
+    let settings = upstream.settings("docker.io");
+    let endpoint = settings.lines().find_map(|line| line.strip_prefix("endpoint")).unwrap_or_default();
+    format!("{settings}tag_ttl = '1s'\nhub_api{endpoint}\n")
+}
+
+fn pinned(image: &Artifact) -> String {
+    format!("{TAGGED}@{}", image.digest)
+}
+
+/// Creates a Pod that names the tag, and whose node has pulled `image` from the upstream.
+fn run_pod(api: &FakeApi, namespace: &str, image: &Artifact) {
+    let status =
+        json!({ "containerStatuses": [{ "name": "app", "imageID": format!("acme/app@{}", image.digest) }] });
+    let spec = json!({ "containers": [{ "name": "app", "image": TAGGED }] });
+    let metadata = json!({ "name": namespace, "namespace": namespace });
+    api.put(
+        &format!("/api/v1/pods/{namespace}"),
+        json!({ "metadata": metadata, "spec": spec, "status": status }),
+    );
+}
+
+async fn dry_run(registry: &Registry, policy: &str) -> Result<String> {
+    let file = registry.fixture.cluster.root().join("draft.yaml");
+    std::fs::write(&file, policy)?;
+    registry.fixture.expect_exit(0, &format!("policy set --dry-run {}", file.display())).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_namespace_keeps_what_it_ran_when_its_minimum_was_enforced_and_nothing_else() {
+    scenario("kept releases", LIMIT, async {
+        let (mut hub, api) = (Upstream::start().await?, FakeApi::start().await);
+        let config = format!("retention.running = true\n{}", settings(&hub));
+        let registry = Registry::start_in(Some(&api), 3, &config).await?;
+        let (running, pulled, newest) = (release("running")?, release("pulled")?, release("newest")?);
+        running.publish(&hub, "acme/app", "1")?;
+        run_pod(&api, "shop", &running);
+        pulled.publish(&hub, "acme/app", "1")?;
+        serves(&registry, "1", &pulled, false).await?;
+
+        let enforced = policy("minimumReleaseAge: 3d");
+        let is_listed = async || {
+            let output = dry_run(&registry, &enforced).await?;
+            let names =
+                |image, user| output.lines().any(|line| line.contains(&pinned(image)) && line.contains(user));
+            Ok(names(&running, "stays allowed in namespace shop") && names(&pulled, "stays allowed in pulls"))
+        };
+        until("the dry run lists both", WAIT_LIMIT, is_listed).await?;
+        ensure!(registry.set_policy(&enforced).await?.contains(&pinned(&running)));
+
+        // This Pod has bypassed admission.
+        newest.publish(&hub, "acme/app", "1")?;
+        run_pod(&api, "other", &newest);
+        registry.fixture.expect_exit(0, &format!("cache purge {TAGGED}")).await?;
+        dry_run(&registry, &enforced).await?;
+        until("the tag is held back", WAIT_LIMIT, async || {
+            Ok(serves(&registry, "1", &pulled, true).await.is_ok())
+        })
+        .await?;
+        registry.expect("other", &pinned(&newest), Some("minimumReleaseAge")).await?;
+        registry.expect("other", &pinned(&running), Some("minimumReleaseAge")).await?;
+        registry.expect("shop", &pinned(&pulled), Some("minimumReleaseAge")).await?;
+        let explain = format!("policy explain {TAGGED} --namespace shop");
+        for text in [running.digest.to_string(), newest.digest.to_string(), "has already run it".to_owned()] {
+            registry.fixture.expect_output(0, &explain, &text).await?;
+        }
+        hub.down().await;
+        ensure!(registry.pinned("shop", TAGGED).await? == pinned(&running));
+        registry.expect("shop", &pinned(&running), None).await?;
+
+        let by_digest = format!("acme/app@{}", running.digest);
+        registry.fixture.expect_exit(0, &format!("cooldown approve {by_digest} --reason test")).await?;
+        registry.fixture.expect_exit(0, &format!("cooldown revoke {by_digest}")).await?;
+        registry.expect("shop", &pinned(&running), Some("minimumReleaseAge")).await?;
+        registry.fixture.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_confirms_a_release_that_nobody_requests_and_the_status_reports_a_stuck_tag() {
+    scenario("unrequested releases", LIMIT, async {
+        let mut hub = Upstream::start().await?;
+        let registry = Registry::start(3, &settings(&hub)).await?;
+        registry.set_policy(&policy("minimumReleaseAge: 3s")).await?;
+        let (first, second) = (release("first")?, release("second")?);
+        first.publish(&hub, "acme/app", "1")?;
+        registry.expect("shop", &pinned(&first), Some("; wait ")).await?;
+        let is_confirmed = async || Ok(registry.fixture.json("cooldown list").await?["images"] == json!([]));
+        until("the release is confirmed", WAIT_LIMIT, is_confirmed).await?;
+
+        second.publish(&hub, "acme/app", "1")?;
+        until("the tag is held back", WAIT_LIMIT, async || {
+            Ok(serves(&registry, "1", &first, true).await.is_ok())
+        })
+        .await?;
+        hub.down().await;
+        let is_reported = async || {
+            Ok(registry.fixture.json("cluster status").await?["warnings"].to_string().contains(TAGGED))
+        };
+        until("the status warns", WAIT_LIMIT, is_reported).await?;
+        registry.expect("shop", &pinned(&second), Some("the upstream must confirm")).await?;
+        hub.up().await?;
+        until("the warning ends", WAIT_LIMIT, async || Ok(!is_reported().await?)).await?;
+        ensure!(registry.pinned("shop", TAGGED).await? == pinned(&second));
+        registry.fixture.done()
+    })
+    .await;
+}

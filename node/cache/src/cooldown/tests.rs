@@ -1,0 +1,130 @@
+//! The rules on a real metadata store, with the test's clock.
+
+mod bench;
+mod model;
+mod previous_rules;
+
+use trow_api_oci::cooldown::legacy::{Converted, Cooldown, ReleaseDate, Withdrawal};
+use trow_api_oci::cooldown::{Approval, DAY, Kept, Release, TagHistory};
+use trow_api_oci::records::Record;
+
+use bench::{Bench, digest, tag};
+use model::{Rules as _, Upstream};
+
+const POLICY: &str = "minimumReleaseAge: 3d";
+
+fn counts(bench: &Bench) -> [u64; 4] {
+    [Release::KIND, TagHistory::KIND, Kept::KIND, Approval::KIND]
+        .map(|kind| bench.view().record_summary(kind).unwrap().count)
+}
+
+/// Returns a cluster in which `prod` was admitted with release 1, which the upstream has since replaced.
+fn after_admission(is_listed: bool) -> (Bench, Upstream) {
+    let (mut bench, mut upstream) = (Bench::new(is_listed), Upstream::default());
+    bench.set_policy(&upstream, POLICY);
+    upstream.publish("a", 1);
+    bench.approve(&upstream, 1);
+    assert_eq!(bench.admit(&mut upstream, "prod", Some("a"), None, false), Some(1));
+    upstream.publish("a", 2);
+    bench.purge(&upstream, 1);
+    (bench, upstream)
+}
+
+#[test]
+fn records_last_while_their_image_runs_and_for_ninety_days_more() {
+    let (mut bench, mut upstream) = after_admission(true);
+    upstream.is_down = true;
+    let mut after = |days, running: &[_]| {
+        upstream.now += days * DAY;
+        (0..3).for_each(|_| bench.run_jobs(&mut upstream, running));
+        counts(&bench)
+    };
+    assert_eq!(after(400, &[("prod", Some("a"), 1)]), [1, 1, 1, 1]);
+    assert_eq!(after(90, &[]), [1, 1, 1, 1]);
+    assert_eq!(after(2, &[]), [0, 0, 0, 0]);
+}
+
+#[test]
+fn without_a_list_of_workloads_an_admitted_digest_is_kept() {
+    let (mut bench, mut upstream) = after_admission(false);
+    upstream.now += 400 * DAY;
+    bench.run_jobs(&mut upstream, &[]);
+    assert_eq!(counts(&bench)[2], 1);
+}
+
+#[test]
+fn a_namespace_keeps_its_digest_while_a_tag_is_rebuilt_more_often_than_the_history_holds() {
+    let (mut bench, mut upstream) = (Bench::new(false), Upstream::default());
+    bench.set_policy(&upstream, "mode: warn\nminimumReleaseAge: 3d");
+    for release in 1..=100 {
+        upstream.now += DAY / 24;
+        upstream.publish("a", release);
+        if release <= 2 {
+            assert_eq!(bench.admit(&mut upstream, "prod", Some("a"), None, false), Some(release));
+        } else if release == 10 {
+            bench.set_policy(&upstream, POLICY);
+        }
+        assert_eq!(bench.pull(&mut upstream, "a"), Some(release.min(9)));
+    }
+    assert_eq!(bench.releases(upstream.now, |it| it.history(&tag("a"))).value.digests.len(), 33);
+    assert_eq!(bench.admit(&mut upstream, "prod", Some("a"), None, false), Some(2));
+    assert_eq!(bench.admit(&mut upstream, "other", Some("a"), None, false), None);
+}
+
+#[test]
+fn a_digest_that_one_namespace_names_with_a_tag_does_not_become_that_tag_for_others() {
+    let (mut bench, mut upstream) = (Bench::new(false), Upstream::default());
+    bench.set_policy(&upstream, POLICY);
+    upstream.publish("a", 1);
+    upstream.publish("b", 2);
+    bench.approve(&upstream, 2);
+    assert_eq!(bench.admit(&mut upstream, "dev", Some("a"), Some(2), false), Some(2));
+    assert_eq!(bench.admit(&mut upstream, "prod", Some("a"), None, false), None);
+    assert_eq!(bench.pull(&mut upstream, "a"), None);
+}
+
+#[test]
+fn the_ages_approvals_and_marks_of_earlier_versions_carry_over() {
+    let (mut bench, mut upstream) = (Bench::of_earlier_version(), Upstream::default());
+    let (start, now) = (upstream.now, upstream.now + 10 * DAY);
+    for (release, tag, at) in
+        [(1, Some("a"), start), (2, None, start), (3, Some("b"), start), (4, None, now - DAY)]
+    {
+        bench.cache(release, tag, at);
+    }
+    for release in [5, 6] {
+        bench.cache(release, None, now);
+    }
+    let key = |reference: &str| format!("f/up.test/app {reference}");
+    bench.commit(
+        now,
+        vec![
+            Withdrawal { digest: digest(3), after_ms: DAY }.put(&key("b"), 0),
+            Cooldown { digest: digest(4), at: now - DAY, confirmed_ms: 0 }.put(&key("a"), 0),
+            ReleaseDate { published: start }.put(&key(&digest(5).to_string()), 0),
+            Approval::default().put(&key(&digest(6).to_string()), 0),
+        ],
+    );
+    (upstream.now, upstream.is_down) = (now, true);
+    bench.set_policy(&upstream, POLICY);
+    let admitted = |bench: &mut Bench, upstream: &mut Upstream| -> Vec<u32> {
+        (1..=6).filter_map(|release| bench.admit(upstream, "new", None, Some(release), true)).collect()
+    };
+    assert_eq!(admitted(&mut bench, &mut upstream), [1, 2, 5, 6], "before the conversion");
+    bench.convert(now);
+    bench.run_jobs(&mut upstream, &[("prod", Some("b"), 3), ("prod", None, 7)]);
+    assert_eq!(bench.view().record_summary(Withdrawal::KIND).unwrap().count, 0);
+    assert!(Converted::get(&bench.view(), "").unwrap().is_some());
+    assert_eq!((bench.pull(&mut upstream, "a"), bench.pull(&mut upstream, "b")), (Some(1), None));
+    assert_eq!(bench.admit(&mut upstream, "prod", None, Some(3), true), None, "it is marked");
+    assert_eq!(bench.admit(&mut upstream, "prod", None, Some(7), true), Some(7), "it runs");
+
+    (1..=6).for_each(|release| bench.purge(&upstream, release));
+    upstream.now += 2 * DAY;
+    assert_eq!(admitted(&mut bench, &mut upstream), [1, 2, 5, 6], "an error confirms nothing");
+    upstream.is_down = false;
+    upstream.publish("a", 4);
+    bench.run_jobs(&mut upstream, &[]);
+    upstream.is_down = true;
+    assert_eq!(admitted(&mut bench, &mut upstream), [1, 2, 4, 5, 6]);
+}
