@@ -109,7 +109,9 @@ impl ImageEvaluator {
             found = Some((needs, facts));
         }
         if let Some((digest, minimum)) = age.filter(|_| admitted.verdict == Verdict::Allow) {
-            admitted.warnings.extend(self.sources.held_back_warnings(target, digest, tenant, minimum).await);
+            admitted
+                .warnings
+                .extend(self.sources.held_back_warnings(target, digest, tenant, minimum, deadline).await);
         }
         admitted.warnings.dedup();
         context.admitted.lock().extend(self.admission(&image, age.map(|(digest, _)| digest), tenant));
@@ -137,7 +139,8 @@ impl ImageEvaluator {
             && matches!(image.repository, Some(Repository::Upstream(_)))
             && !policy.release_age_anywhere(&image.name).is_zero()
             && context.scope.possible().any(|section| mutates(section, image));
-        let digest = self.sources.pinned_digest(image, policy, (context.namespace, context.scope));
+        let digest =
+            self.sources.pinned_digest(image, policy, (context.namespace, context.scope), context.deadline);
         if let Fact::Known(digest) = look_up(applies, context.deadline, digest).await { digest } else { None }
     }
 

@@ -27,9 +27,9 @@ pub(super) fn warnings(policy: &Policy, view: &View) -> Result<Vec<String>, Stat
     if !policy.is_enforcing() || policy.longest_release_age().is_zero() {
         return Ok(Vec::new());
     }
-    let (mut kept, mut denied) = (Images::new(), Images::new());
-    in_namespaces(policy, view, &mut kept, &mut denied)?;
-    in_pulls(policy, view, &mut kept, &mut denied)?;
+    let (mut kept, mut denied, now) = (Images::new(), Images::new(), clock::now());
+    in_namespaces(policy, view, now, &mut kept, &mut denied)?;
+    in_pulls(policy, view, now, &mut kept, &mut denied)?;
     let mut warnings =
         lines(denied, "is denied", "although it has been used there: run `trow policy explain IMAGE`");
     warnings.extend(lines(kept, "stays allowed", "only because it is already in use"));
@@ -51,10 +51,11 @@ fn enforces_minimum(view: &View) -> Result<bool, StateError> {
 fn in_namespaces(
     policy: &Policy,
     view: &View,
+    now: u64,
     kept: &mut Images,
     denied: &mut Images,
 ) -> Result<(), StateError> {
-    let (mut records, now) = (Vec::new(), clock::now());
+    let mut records = Vec::new();
     Kept::scan(view, |key, stored| records.push((key.to_owned(), stored.value)))?;
     for (key, record) in &records {
         let Some((name, namespace, digest)) = Kept::parse_key(key) else { continue };
@@ -88,8 +89,14 @@ fn in_namespaces(
     Ok(())
 }
 
-fn in_pulls(policy: &Policy, view: &View, kept: &mut Images, denied: &mut Images) -> Result<(), StateError> {
-    let (mut batch, now) = (view.cached(CACHED_PREFIX, None, BATCH)?, clock::now());
+fn in_pulls(
+    policy: &Policy,
+    view: &View,
+    now: u64,
+    kept: &mut Images,
+    denied: &mut Images,
+) -> Result<(), StateError> {
+    let mut batch = view.cached(CACHED_PREFIX, None, BATCH)?;
     while let Some(last) = batch.last() {
         for one in &batch {
             let Some(name) = UpstreamName::from_stored(&one.repo) else { continue };

@@ -87,6 +87,7 @@ async fn rewrite(
                 &resolved,
                 &context.active.policy,
                 (context.namespace, context.scope),
+                context.deadline,
             );
             look_up(true, context.deadline, digest).await
         }

@@ -171,11 +171,26 @@ fn request_decisions(
     details: bool,
 ) -> Result<ExplainResponse, Failure> {
     let labels = namespace.labels();
-    let request =
-        ExplainRequest { images, namespace: Some(namespace.namespace), labels, ..Default::default() };
-
+    let request = |images| {
+        let (namespace, labels) = (Some(namespace.namespace.clone()), labels.clone());
+        let request = ExplainRequest { images, namespace, labels, ..Default::default() };
+        client.call(Call::json(ExplainImages { details: details.then_some(true) }, &request))
+    };
     block_on(async {
-        Ok(client.call(Call::json(ExplainImages { details: details.then_some(true) }, &request)).await?)
+        let mut asked = images.len();
+        let mut decided = request(images).await?;
+        // The images of a request share one timeout, so repeat the failed lookups while others succeed.
+        loop {
+            let uncertain: Vec<&mut ImageDecision> =
+                decided.decisions.iter_mut().filter(|it| it.uncertain).collect();
+            if uncertain.is_empty() || uncertain.len() == asked {
+                return Ok(decided);
+            }
+            asked = uncertain.len();
+            let again = request(uncertain.iter().map(|it| it.image.clone()).collect()).await?;
+            uncertain.into_iter().zip(again.decisions).for_each(|(old, new)| *old = new);
+            decided.stale |= again.stale;
+        }
     })
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use trow_api_oci::cooldown::{Consumer, Releases, Resolved, millis};
 use trow_api_oci::upstreams::PullError;
 use trow_api_policy::image_policy::{Policy, Presence, ReleaseAge, Scope};
@@ -142,6 +142,7 @@ impl FactSources {
         image: &ResolvedImage,
         policy: &Policy,
         (namespace, scope): (&str, &Scope<'_>),
+        deadline: Instant,
     ) -> Result<Option<Digest>, String> {
         let (Some(Repository::Upstream(name)), Some(tag), None) =
             (&image.repository, &image.name.tag, image.name.digest)
@@ -158,7 +159,8 @@ impl FactSources {
         {
             return self.pulled(image).await;
         }
-        let pulled = timeout(PULL_WAIT, self.upstreams.manifest(name, &reference, true)).await;
+        let pulled =
+            timeout(within(PULL_WAIT, deadline), self.upstreams.manifest(name, &reference, true)).await;
         let resolve = |skipped: &[Digest]| {
             self.releases(name, |it| it.resolve(tag, tenant.consumer(), minimum, skipped))
         };
@@ -171,13 +173,16 @@ impl FactSources {
             || served.is_none()
             || served != resolved.chosen.as_ref().map(|it| it.digest)
         {
-            self.catch_up().await;
+            drop(timeout(within(CATCH_UP_WAIT, deadline), self.catch_up()).await);
             resolved = resolve(&[])?;
         }
         if let Some(held) = resolved.held.as_ref().filter(|held| held.is_due(minimum)) {
             drop(
-                timeout(LOOKUP_WAIT, self.upstreams.look_up(name, &reference, not_before(held, minimum)))
-                    .await,
+                timeout(
+                    within(LOOKUP_WAIT, deadline),
+                    self.upstreams.look_up(name, &reference, not_before(held, minimum)),
+                )
+                .await,
             );
             resolved = resolve(&[])?;
         }
@@ -185,7 +190,7 @@ impl FactSources {
         let is_deleted = matches!(pulled, Ok(Err(PullError::NotFound)));
         while let Some(chosen) = resolved.chosen.filter(|chosen| chosen.is_kept || !is_deleted) {
             // The Kubernetes nodes may have an image that the namespace keeps.
-            if held.is_none() || chosen.is_kept || !self.is_lost(name, chosen.digest).await {
+            if held.is_none() || chosen.is_kept || !self.is_lost(name, chosen.digest, deadline).await {
                 return Ok(Some(chosen.digest));
             }
             skipped.push(chosen.digest);
@@ -198,12 +203,12 @@ impl FactSources {
     }
 
     /// Returns whether the upstream says that it does not have an image, and the cache cannot serve it either.
-    async fn is_lost(&self, name: &UpstreamName, digest: Digest) -> bool {
+    async fn is_lost(&self, name: &UpstreamName, digest: Digest, deadline: Instant) -> bool {
         let check = async {
             !self.upstreams.is_cached(name, digest).await
                 && matches!(self.upstreams.look_up(name, &Reference::Digest(digest), 0).await, Ok(None))
         };
-        timeout(LOOKUP_WAIT, check).await.unwrap_or_default()
+        timeout(within(LOOKUP_WAIT, deadline), check).await.unwrap_or_default()
     }
 
     /// Returns the upstream's current digest for the image's tag, if the tenant may not use it.
@@ -229,6 +234,7 @@ impl FactSources {
         digest: Digest,
         tenant: Tenant<'_>,
         minimum: Duration,
+        deadline: Instant,
     ) -> Vec<String> {
         let (Some(Repository::Upstream(name)), Some(_)) =
             (&image.repository, self.held_back(image, tenant, minimum))
@@ -239,9 +245,15 @@ impl FactSources {
                         release; enable the mutating webhook and mutate.tagToDigest";
         let lost = "the tag is held back, and its image is neither upstream nor cached, so only nodes that have it can \
                     start it";
-        let warnings = [(image.name.digest.is_none(), unpinned), (self.is_lost(name, digest).await, lost)];
+        let warnings =
+            [(image.name.digest.is_none(), unpinned), (self.is_lost(name, digest, deadline).await, lost)];
         warnings.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
     }
+}
+
+/// Shortens a wait so that it leaves time for the next step.
+fn within(wait: Duration, deadline: Instant) -> Duration {
+    wait.min(deadline.saturating_duration_since(Instant::now()) / 2)
 }
 
 /// Returns the earliest time of a response that is recent enough. After the cooldown, an earlier one confirms nothing.
