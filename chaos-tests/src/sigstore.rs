@@ -38,9 +38,9 @@ const IN_TOTO: &str = "application/vnd.in-toto+json";
 pub struct Signing {
     /// The OIDC issuer.
     pub issuer: String,
-    /// The workflow with its Git reference.
+    /// The workflow with its Git reference, or an email address.
     pub subject: String,
-    /// The source repository.
+    /// The source repository, or empty for a signer that is not a workflow.
     pub repository: &'static str,
     /// The ID of its owner.
     pub owner_id: &'static str,
@@ -167,20 +167,44 @@ impl Sigstore {
             "signature": { "content": signature, "publicKey": { "content": base64(&certificate) } },
         } });
         let mut layer = descriptor("application/vnd.dev.cosign.simplesigning.v1+json", &payload);
-        layer["annotations"] = json!({
+        layer["annotations"] = self.annotations(signing, &signature, &body, &certificate);
+        Attachment::tagged(image, "sig", &layer, payload)
+    }
+
+    /// Returns an attestation of an image, as cosign 2 attaches it. Its log entry is of the kind `intoto` or `dsse`.
+    pub fn cosign2_attestation(
+        &self,
+        signing: &Signing,
+        image: &Digest,
+        predicate_type: &str,
+        kind: &str,
+    ) -> Attachment {
+        let (key, statement) = (new_key(), statement(image, predicate_type));
+        let (certificate, envelope) = (self.certificate(signing, &key).pem(), envelope(&key, &statement));
+        let (whole, payload) = (hash_of(&envelope.to_string()), hash_of(&statement));
+        let signatures =
+            json!([{ "signature": envelope["signatures"][0]["sig"], "verifier": base64(&certificate) }]);
+        let spec = match kind {
+            "dsse" => json!({ "envelopeHash": whole, "payloadHash": payload, "signatures": signatures }),
+            _ => {
+                json!({ "content": { "hash": whole, "payloadHash": payload }, "publicKey": base64(&certificate) })
+            }
+        };
+        let mut layer = descriptor("application/vnd.dsse.envelope.v1+json", &envelope.to_string());
+        let body = json!({ "apiVersion": "0.0.1", "kind": kind, "spec": spec });
+        layer["annotations"] = self.annotations(signing, "", &body, &certificate);
+        layer["annotations"]["predicateType"] = json!(predicate_type);
+        Attachment::tagged(image, "att", &layer, envelope.to_string())
+    }
+
+    /// Returns the annotations of a layer of cosign 2, with a log entry for `body`.
+    pub fn annotations(&self, signing: &Signing, signature: &str, body: &Value, certificate: &str) -> Value {
+        json!({
             "dev.cosignproject.cosign/signature": signature,
             "dev.sigstore.cosign/bundle": self.signed_entry(signing, &body.to_string()).to_string(),
             "dev.sigstore.cosign/certificate": certificate,
             "dev.sigstore.cosign/chain": self.authority.pem(),
-        });
-        let config = descriptor("application/vnd.oci.image.config.v1+json", "{}");
-        let manifest =
-            json!({ "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer] });
-        Attachment {
-            tag: Some(format!("sha256-{}.sig", image.hex())),
-            manifest: manifest.to_string(),
-            blobs: [payload, "{}".to_owned()],
-        }
+        })
     }
 
     fn certificate(&self, signing: &Signing, key: &KeyPair) -> rcgen::Certificate {
@@ -188,20 +212,21 @@ impl Sigstore {
         params.distinguished_name = DistinguishedName::new();
         params.not_before = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(ISSUED);
         params.not_after = params.not_before + Duration::from_secs(LIFETIME);
-        params.subject_alt_names =
-            vec![SanType::URI(signing.subject.as_str().try_into().expect("an ASCII URL"))];
+        let kind = if signing.subject.contains("://") { SanType::URI } else { SanType::Rfc822Name };
+        params.subject_alt_names = vec![kind(signing.subject.as_str().try_into().expect("an ASCII name"))];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::CodeSigning];
         let extension =
             |claim, value| CustomExtension::from_oid_content(&[1, 3, 6, 1, 4, 1, 57264, 1, claim], value);
         let utf8 =
             |text: &str| [&[12, u8::try_from(text.len()).expect("a short claim")], text.as_bytes()].concat();
-        params.custom_extensions = vec![
-            extension(1, signing.issuer.clone().into()),
-            extension(8, utf8(&signing.issuer)),
-            extension(12, utf8(signing.repository)),
-            extension(17, utf8(signing.owner_id)),
-        ];
+        params.custom_extensions =
+            vec![extension(1, signing.issuer.clone().into()), extension(8, utf8(&signing.issuer))];
+        if !signing.repository.is_empty() {
+            params
+                .custom_extensions
+                .extend([extension(12, utf8(signing.repository)), extension(17, utf8(signing.owner_id))]);
+        }
         params.signed_by(key, &self.authority).expect("valid parameters")
     }
 
@@ -216,6 +241,15 @@ impl Sigstore {
 }
 
 impl Attachment {
+    /// Returns the manifest under one of cosign's tags that has `content` as its only layer.
+    fn tagged(image: &Digest, suffix: &str, layer: &Value, content: String) -> Attachment {
+        let config = descriptor("application/vnd.oci.image.config.v1+json", "{}");
+        let manifest =
+            json!({ "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer] });
+        let tag = Some(format!("sha256-{}.{suffix}", image.hex()));
+        Attachment { tag, manifest: manifest.to_string(), blobs: [content, "{}".to_owned()] }
+    }
+
     /// Returns the referrer that attaches a bundle to an image. It has no annotations.
     pub fn referrer(image: &Digest, bundle: &Value) -> Attachment {
         let bundle = bundle.to_string();

@@ -9,7 +9,7 @@ use trow_raft_types::Digest;
 use crate::image_policy::{self, Facts, Labels, Policy, Verdict};
 use crate::signature::signed::{Descriptor, UnverifiedSignature};
 use crate::signature::sigstore::{BUILT_IN, Keyless, TrustRoot};
-use crate::signature::{PublicKey, bundle, simple_signing};
+use crate::signature::{PublicKey, att_tag, bundle, simple_signing};
 
 /// A line that may name an image, and a policy. If the policy can be read it must decide about every image.
 pub fn policies(bytes: &[u8]) -> bool {
@@ -45,7 +45,7 @@ pub fn policies(bytes: &[u8]) -> bool {
 }
 
 /// A file that is read to find signatures, after a byte that says which: a public key, a manifest of
-/// either form, a payload, a bundle, a keyless signature of either form, or a trust root. A signature that counts
+/// either form, a payload, a bundle, a keyless signature of either form, an envelope or its manifest, or a trust root. A signature that counts
 /// must name the image and come from these bytes.
 pub fn signatures(bytes: &[u8]) -> bool {
     let Some((kind, bytes)) = bytes.split_first() else { return false };
@@ -85,6 +85,16 @@ pub fn signatures(bytes: &[u8]) -> bool {
             listed.signatures.into_iter().zip(&listed.annotations).any(|((_, signature), annotations)| {
                 let signed = UnverifiedSignature { message: Vec::new(), signature };
                 Keyless::from_annotations(&signed, annotations).is_ok_and(|keyless| is_forged(&keyless))
+            })
+        }),
+        b'e' => att_tag::extract(bytes, &named, &image)
+            .is_ok_and(|(_, signed)| says(&signed.message, &SIGNED["sha256:".len()..])),
+        b'E' => att_tag::envelopes(bytes).is_ok_and(|layers| {
+            let (envelope, signed) =
+                (br#"{"payload":"e30="}"#, UnverifiedSignature { message: Vec::new(), signature: vec![0] });
+            layers.iter().any(|layer| {
+                Keyless::from_envelope(envelope, &signed, &layer.annotations, &image)
+                    .is_ok_and(|keyless| is_forged(&keyless))
             })
         }),
         b'R' => std::str::from_utf8(bytes).is_ok_and(|json| TrustRoot::parse(json).is_ok()),

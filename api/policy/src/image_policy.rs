@@ -34,7 +34,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use trow_raft_types::command::{MUTATE_LEVEL, SCAN_LEVEL, TRUST_LEVEL};
+use trow_raft_types::command::{MUTATE_LEVEL, PRESENCE_LEVEL, SCAN_LEVEL, TRUST_LEVEL};
 
 pub use crate::yaml::LENGTH_MAX;
 pub use crate::yaml::reader::Invalid;
@@ -133,6 +133,10 @@ impl Policy {
         let has_mutate = document.sections().any(|section| section.mutate.is_some())
             || document.allow_rules().any(|rule| rule.requirements.mutate.is_some());
         let level = if has_mutate { MUTATE_LEVEL } else { level };
+        let has_bare_repository = document.signers.iter().any(|(_, signer)| {
+            matches!(signer, Signer::Identity(it) if it.source_repository.as_ref().is_some_and(|it| it.lacks_scheme()))
+        });
+        let level = if has_bare_repository { PRESENCE_LEVEL } else { level };
         let needs_scans = document.vulnerabilities().any(Option::is_some);
         let overrides = document.overrides.iter().enumerate();
         let overrides: Vec<_> = overrides.map(|(at, over)| top.with(&over.settings, Some(at))).collect();

@@ -3,6 +3,7 @@
 //! A signature counts only if one of the given keys or identities made it over bytes that name the image's digest.
 //! Input that cannot be parsed completely is not a signature. The caller fetches the data.
 
+pub mod att_tag;
 pub mod attestation;
 pub mod bundle;
 pub mod identity;

@@ -4,3 +4,4 @@ mod cooldown;
 mod fixture;
 mod kept_releases;
 mod keyless;
+mod publishers;

@@ -19,7 +19,7 @@ use trow_api_policy::image_policy::check_name;
 use trow_api_policy::signature::sigstore::{BUILT_IN, ROOT_MAX, TrustRoot, built_in};
 use trow_cache::upstream::Registries;
 use trow_raft_consensus::{Metadata, blocking};
-use trow_raft_types::command::TRUST_LEVEL;
+use trow_raft_types::command::{PRESENCE_LEVEL, TRUST_LEVEL};
 use trow_raft_types::{Digest, RecordAudit, clock};
 
 use super::error::AdminError;
@@ -76,8 +76,8 @@ async fn import(r: Request<ImportTrustRoot, TrustRoots>) -> Result<Committed<Tru
     let body: TrustRootDocument = serde_json::from_str(&body)
         .map_err(|why| AdminError::BadRequest(format!("invalid request: {why}")))?;
     let json = body.document.trim_start_matches('\u{feff}').to_owned();
-    TrustRoot::parse(&json).map_err(AdminError::BadRequest)?;
-    r.metadata.check_level(TRUST_LEVEL)?;
+    let instances = TrustRoot::parse(&json).map_err(AdminError::BadRequest)?.instances();
+    r.metadata.check_level(if instances > 1 { PRESENCE_LEVEL } else { TRUST_LEVEL })?;
     let audit = RecordAudit::new(kind::TRUST_ROOT, &name, "imported")
         .with_reason(Digest::sha256(json.as_bytes()).to_string());
     let root = StoredRoot { json, is_imported: true, at: clock::now(), ..StoredRoot::default() };

@@ -34,7 +34,7 @@ pub enum TrustRoot {
         #[command(flatten)]
         common: Common,
     },
-    /// Store a trusted_root.json; under the name of a built-in root, it replaces that root and stops its refreshes
+    /// Store a trusted_root.json, or one on each line; under the name of a built-in root, it replaces that root and stops its refreshes
     Import {
         /// Name that an identity's trustRoot refers to
         name: String,

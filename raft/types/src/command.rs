@@ -69,6 +69,7 @@ pub const TRUST_LEVEL: u32 = 18;
 pub const MUTATE_LEVEL: u32 = 19;
 
 /// The feature level from which every node records when an upstream returned a digest, for the minimum release age.
+/// It also introduced trust roots with several instances, and source repositories without a scheme.
 pub const PRESENCE_LEVEL: u32 = 20;
 
 /// Returns the highest feature level that this process supports.

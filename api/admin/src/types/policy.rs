@@ -223,6 +223,9 @@ pub struct ImageSignature {
     pub error: Option<String>,
     /// The policy's identities that made it.
     pub identities: Vec<String>,
+    /// If it is valid and has no identity, the closest identities, each with the field that does not match.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mismatches: Vec<String>,
 }
 
 impl ImageSignature {
@@ -245,7 +248,12 @@ impl ImageSignature {
             None if self.identities.is_empty() => "valid, but matches no identity".to_owned(),
             None => format!("valid, by {}", self.identities.join(" and ")),
         };
-        format!("{state}: {}", fields.collect::<Vec<_>>().join(" "))
+        let why = if self.mismatches.is_empty() {
+            String::new()
+        } else {
+            format!(" ({})", self.mismatches.join("; "))
+        };
+        format!("{state}: {}{why}", fields.collect::<Vec<_>>().join(" "))
     }
 }
 

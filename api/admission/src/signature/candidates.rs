@@ -1,4 +1,4 @@
-//! Visits the signatures or attestations of an image, under its signature tag or among its referrers.
+//! Visits the signatures or attestations of an image, under cosign's tags or among its referrers.
 //!
 //! Size and count limits bound the work, however many there are. A location that was not read completely is a failure.
 
@@ -13,10 +13,12 @@ use trow_api_policy::signature::signed::{
     Descriptor, NotASignature, SIGNATURE_BYTES_MAX, SIGNATURES_MAX, UnverifiedSignature,
 };
 use trow_api_policy::signature::sigstore::Keyless;
-use trow_api_policy::signature::{AttestationType, bundle, simple_signing};
+use trow_api_policy::signature::{AttestationType, att_tag, bundle, simple_signing};
 use trow_raft_types::Digest;
 
 use super::reader::{ReadFailure, SignatureReader, too_many_signatures};
+
+const OTHER_TYPE: NotASignature = NotASignature("the statement has another type");
 
 /// The statements that a search is for.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -39,6 +41,7 @@ pub(super) struct Candidate {
 enum Material {
     Bundle(Bytes, Digest),
     Annotations(BTreeMap<String, String>),
+    Envelope(Bytes, BTreeMap<String, String>, Digest),
 }
 
 impl Candidate {
@@ -47,6 +50,9 @@ impl Candidate {
         match &self.material {
             Material::Bundle(bundle, image) => Keyless::from_bundle(bundle, image),
             Material::Annotations(annotations) => Keyless::from_annotations(&self.signed, annotations),
+            Material::Envelope(envelope, annotations, image) => {
+                Keyless::from_envelope(envelope, &self.signed, annotations, image)
+            }
         }
     }
 }
@@ -95,10 +101,8 @@ pub(super) async fn visit_all(
 
 impl Walk<'_> {
     async fn visit_tag(mut self) -> Result<(), ReadFailure> {
-        let Some(tag) = simple_signing::tag(&self.image).filter(|_| *self.wanted == Wanted::Signatures)
-        else {
-            return Ok(());
-        };
+        let tag = if *self.wanted == Wanted::Signatures { simple_signing::tag } else { att_tag::tag };
+        let Some(tag) = tag(&self.image) else { return Ok(()) };
         match self.reader.manifest_by_tag(&tag).await? {
             Some(manifest) => self.visit_manifest(&manifest).await,
             None => Ok(()),
@@ -136,12 +140,44 @@ impl Walk<'_> {
         }
         match bundle::any_descriptor(manifest) {
             Ok((_, annotations)) if self.wanted.is_annotated(&annotations) == Some(false) => Ok(()),
-            Ok((descriptor, _)) if descriptor.size > ATTESTATION_MAX => {
-                Err(format!("an attestation exceeds the limit of {} MiB", ATTESTATION_MAX >> 20))
-            }
+            Ok((descriptor, _)) if descriptor.size > ATTESTATION_MAX => Err(too_large()),
             Ok((descriptor, _)) => self.visit_bundle(descriptor).await,
-            Err(_) => Ok(()),
+            Err(_) => self.visit_envelopes(manifest).await,
         }
+    }
+
+    /// Visits the attestations in a manifest of cosign 2.
+    async fn visit_envelopes(&mut self, manifest: &[u8]) -> Result<(), ReadFailure> {
+        let mut layers = att_tag::envelopes(manifest).unwrap_or_default();
+        layers.retain(|layer| layer.predicate_type().is_none_or(|predicate| self.wanted.has_type(predicate)));
+        let mut failure = (layers.len() > SIGNATURES_MAX).then(too_many_signatures);
+        for layer in layers.into_iter().take(SIGNATURES_MAX) {
+            if self.is_done {
+                break;
+            }
+            failure = self.visit_envelope(layer).await.err().or(failure);
+        }
+        failure.map_or(Ok(()), Err)
+    }
+
+    async fn visit_envelope(&mut self, layer: att_tag::EnvelopeLayer) -> Result<(), ReadFailure> {
+        if layer.descriptor.size > ATTESTATION_MAX {
+            return Err(too_large());
+        }
+        let Some(bytes) = self.read(&layer.descriptor).await? else { return Ok(()) };
+        let (image, wanted) = (self.image, self.wanted.clone());
+        self.visit(Box::new(move || {
+            let (predicate, signed) = att_tag::extract(&bytes, &layer.descriptor, &image)?;
+            if !wanted.has_type(&predicate) {
+                return Err(OTHER_TYPE);
+            }
+            Ok(Candidate {
+                signed,
+                attestation: Some(predicate),
+                material: Material::Envelope(bytes, layer.annotations, image),
+            })
+        }))
+        .await
     }
 
     async fn visit_bundle(&mut self, descriptor: Descriptor) -> Result<(), ReadFailure> {
@@ -149,10 +185,11 @@ impl Walk<'_> {
         let (image, wanted) = (self.image, self.wanted.clone());
         self.visit(Box::new(move || {
             let (attestation, signed) = bundle::extract(&bytes, &descriptor, &image)?;
-            match (&wanted, &attestation) {
-                (Wanted::Signatures, None) | (Wanted::AllAttestations, Some(_)) => {}
-                (Wanted::Attestations(kind), Some(predicate)) if kind.matches(predicate) => {}
-                _ => return Err(NotASignature("the statement has another type")),
+            if !attestation
+                .as_ref()
+                .map_or(wanted == Wanted::Signatures, |predicate| wanted.has_type(predicate))
+            {
+                return Err(OTHER_TYPE);
             }
             Ok(Candidate { signed, attestation, material: Material::Bundle(bytes, image) })
         }))
@@ -218,7 +255,20 @@ impl Walk<'_> {
     }
 }
 
+fn too_large() -> ReadFailure {
+    format!("an attestation exceeds the limit of {} MiB", ATTESTATION_MAX >> 20)
+}
+
 impl Wanted {
+    /// Returns whether an attestation with this predicate type is wanted.
+    fn has_type(&self, predicate: &str) -> bool {
+        match self {
+            Wanted::Signatures => false,
+            Wanted::Attestations(kind) => kind.matches(predicate),
+            Wanted::AllAttestations => true,
+        }
+    }
+
     /// Returns whether a referrer's annotations mark it as wanted, or `None` if they do not tell.
     pub(super) fn is_annotated(&self, annotations: &BTreeMap<String, String>) -> Option<bool> {
         match self {

@@ -7,8 +7,10 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use trow_api_policy::signature::identity::Claims;
 use trow_api_policy::signature::sigstore::{Keyless, KeylessError, TrustRoot};
 use trow_api_policy::signature::{Identity, Signer};
@@ -17,6 +19,12 @@ use trow_raft_types::Digest;
 use super::candidates::{Candidate, Visitor, Wanted, visit_all};
 use super::reader::{ReadFailure, SignatureReader};
 use super::signers::TrustedSigner;
+
+/// How long a search continues after its first valid signature, which is all that a rule needs. The other signers are
+/// worth storing, but not a timeout.
+const OTHERS_WAIT: Duration = Duration::from_millis(250);
+/// The maximum number of identities for which a signature says why they do not match.
+const MISMATCHES_MAX: usize = 5;
 
 /// Returns the positions of the `signers` that signed what is `wanted`.
 ///
@@ -29,7 +37,11 @@ pub(super) async fn signed_by(
     signers: &Arc<[TrustedSigner]>,
 ) -> Result<BTreeSet<usize>, ReadFailure> {
     let search = Arc::new(Mutex::new(Search { signers: signers.clone(), ..Search::default() }));
-    let read = visit_all(reader, image, wanted, search.clone()).await;
+    let has_found = search.lock().has_found.clone();
+    let read = tokio::select! {
+        read = visit_all(reader, image, wanted, search.clone()) => read,
+        () = async { has_found.notified().await; tokio::time::sleep(OTHERS_WAIT).await } => Ok(()),
+    };
     let Search { found, doubt, .. } = std::mem::take(&mut *search.lock());
     if found.is_empty() {
         doubt.map_or(read, Err)?;
@@ -44,6 +56,7 @@ struct Search {
     found: BTreeSet<usize>,
     /// Why a signature that claims to be from a trusted identity could not be verified.
     doubt: Option<String>,
+    has_found: Arc<Notify>,
 }
 
 impl Visitor for Search {
@@ -66,6 +79,9 @@ impl Visitor for Search {
                 }
             };
             self.found.extend(is_signer.then_some(at));
+        }
+        if !self.found.is_empty() {
+            self.has_found.notify_one();
         }
         if self.found.len() == self.signers.len() {
             ControlFlow::Break(())
@@ -122,6 +138,8 @@ pub struct KeylessSignature {
     pub trust_root: Result<String, String>,
     /// The policy's identities that made it.
     pub identities: Vec<String>,
+    /// If it is valid and has no identity, why the closest ones do not match.
+    pub mismatches: Vec<String>,
 }
 
 /// Lists the keyless signatures and attestations of an image. Also returns why the list may be incomplete.
@@ -160,7 +178,21 @@ impl Visitor for Survey {
         let made_it = |identity: &Identity| {
             valid_under.contains(&&identity.trust_root) && identity.matches(keyless.claims())
         };
+        let mut mismatches = Vec::new();
+        if !valid_under.is_empty() && !self.identities.iter().any(|(_, identity)| made_it(identity)) {
+            let mut closest = Vec::from_iter(&self.identities);
+            let shared = |identity: &Identity| {
+                identity.mismatch(keyless.claims()).map(|why| why.starts_with("source"))
+            };
+            closest.sort_by_key(|(_, it)| {
+                (keyless.claims().issuer.as_ref() != Some(&it.issuer), shared(it) == Some(false))
+            });
+            mismatches.extend(closest.into_iter().take(MISMATCHES_MAX).map(|(name, identity)| {
+                format!("{name}: {}", identity.mismatch(keyless.claims()).unwrap_or("trustRoot differs"))
+            }));
+        }
         let signature = KeylessSignature {
+            mismatches,
             attestation: candidate.attestation.clone(),
             claims: keyless.claims().clone(),
             trust_root: valid_under

@@ -85,6 +85,13 @@ impl Linter {
                        newer image directly from the upstream: set it";
             self.warnings.push(why.to_owned());
         }
+        self.warnings.extend(document.warnings.iter().cloned());
+        for (name, signer) in &document.signers {
+            if let Signer::Identity(identity) = signer {
+                self.warnings
+                    .extend(identity.warnings().iter().map(|why| format!("identities.{name}.{why}")));
+            }
+        }
         let mut used: HashSet<&String> = HashSet::new();
         for Requirements { signed_by, attestations, .. } in
             document.allow_rules().map(|rule| &rule.requirements)

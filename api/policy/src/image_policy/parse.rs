@@ -79,6 +79,8 @@ pub(super) struct Document {
     pub(super) exceptions: Vec<Exception>,
     /// Whether the field `vulnerabilityExceptions` is present, even if it is empty.
     pub(super) has_exceptions: bool,
+    /// The warnings about how values are written.
+    pub(super) warnings: Vec<String>,
 }
 
 impl Document {
@@ -156,6 +158,7 @@ fn sections(reader: &mut Reader, root: &Node) -> Option<Document> {
     }
     let exceptions = vulnerabilities::exceptions(reader, &fields);
     Some(Document {
+        warnings: std::mem::take(&mut reader.warnings),
         top,
         overrides,
         signers: defined.into_iter().filter_map(|(name, signer)| Some((name, signer?))).collect(),

@@ -163,6 +163,15 @@ pub(super) fn parse(reader: &mut Reader, section: &Fields<'_>) -> Option<Duratio
         Value::Text(text) => duration::parse(text).map_err(|why| why.to_string()),
         _ => Err("expected a duration with a unit, such as 3d".to_owned()),
     };
+    if let (Value::Text(text), Ok(_)) = (&place.node.value, &parsed)
+        && duration::is_ambiguous(text)
+    {
+        let why = format!(
+            "{}: the m in {text:?} means minutes: write `min` if that is intended, or days, as in 7d",
+            place.field
+        );
+        reader.warnings.push(why);
+    }
     let too_long = || format!("must be at most {}", brief(RELEASE_AGE_MAX));
     let parsed = parsed.and_then(|age| if age > RELEASE_AGE_MAX { Err(too_long()) } else { Ok(age) });
     parsed.map_err(|why| reader.error(&place.field, place.node.at, why)).ok()
@@ -360,6 +369,18 @@ mutate: {tagToDigest: true}
         }
         for value in ["21d", "30m", "0s"] {
             assert_eq!(parse(value).unwrap().level(), trow_raft_types::command::TRUST_LEVEL);
+        }
+    }
+
+    #[test]
+    fn a_minimum_in_m_causes_a_warning() {
+        for (value, warnings) in [("1m", 1), ("1min", 0), ("1h30m", 0)] {
+            let policy = Policy::parse(&POLICY.replace("12h", value)).unwrap();
+            assert_eq!(
+                policy.warnings().iter().filter(|it| it.contains("means minutes")).count(),
+                warnings,
+                "{value}"
+            );
         }
     }
 

@@ -5,7 +5,7 @@ use super::denial::Denial;
 use super::facts::Facts;
 use super::pattern::is_tag_byte;
 use super::rules::Requirements;
-use crate::signature::identity::GITHUB_ISSUER;
+use crate::signature::identity::{ClaimPattern, GITHUB_ISSUER};
 use crate::signature::sigstore::DEFAULT_ROOT;
 use crate::signature::{AttestationType, Identity, PublicKey, Signer};
 use crate::yaml::reader::{FieldValue, Fields, Reader};
@@ -115,7 +115,11 @@ fn identity(reader: &mut Reader, place: &FieldValue<'_>) -> Option<Signer> {
         Some(name)
     });
     let subject = subject.and_then(|place| reader.parsed(&place));
-    let source_repository = repository.and_then(|place| reader.parsed(&place));
+    let source_repository = repository.and_then(|place| {
+        ClaimPattern::repository(reader.text(&place)?)
+            .map_err(|why| reader.error(&place.field, place.node.at, why))
+            .ok()
+    });
     Some(Signer::Identity(Identity {
         issuer: reader.text(&issuer?)?.to_owned(),
         subject,
@@ -220,8 +224,8 @@ impl Policy {
                 Ok(true) => None,
                 Ok(false) => {
                     let advice = match identities_in(signed_by).iter().any(|identity| identity.issuer == GITHUB_ISSUER) {
-                        true => "if the workflow creates one, set `push-to-registry: true` in its attestation step",
-                        false => "attach one with `cosign attest` from cosign 3",
+                        true => "if the workflow creates one, set `push-to-registry: true` in its attestation step; `trow policy explain` lists the image's attestations",
+                        false => "attach one with `cosign attest`",
                     };
                     let why = format!("the image has no {kind} attestation signed by {}: {advice}", signed_by.join(" or "));
                     Some((Denial::AttestationMissing, why))

@@ -23,7 +23,7 @@ const PREDICATE: &str = "dev.sigstore.bundle.predicateType";
 /// The predicate type of signatures.
 pub(super) const SIGN: &str = "https://sigstore.dev/cosign/sign/v1";
 /// The payload type of the envelope.
-const IN_TOTO: &str = "application/vnd.in-toto+json";
+pub(super) const IN_TOTO: &str = "application/vnd.in-toto+json";
 /// The in-toto statement type.
 const STATEMENT: &str = "https://in-toto.io/Statement/v1";
 /// The earlier statement type, which `cosign attest` writes.
@@ -68,7 +68,7 @@ struct Bundle {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Envelope {
+pub(super) struct Envelope {
     payload: String,
     payload_type: String,
     signatures: Vec<Signature>,
@@ -167,20 +167,32 @@ pub fn extract(
     descriptor: &Descriptor,
     image: &Digest,
 ) -> Result<(Option<String>, UnverifiedSignature), NotASignature> {
-    if bundle.len() as u64 != descriptor.size || descriptor.size > ATTESTATION_MAX {
-        return Err(WRONG_SIZE);
-    }
-    if Digest::of(descriptor.digest.algorithm(), bundle) != descriptor.digest {
-        return Err(NotASignature("the bundle does not match its digest"));
-    }
-    check_values(bundle)?;
-    check_unambiguous(bundle)
-        .map_err(|_| NotASignature("the bundle is invalid JSON or has duplicate keys"))?;
+    check_layer(bundle, descriptor)?;
     let Bundle { media_type, dsse_envelope: envelope, .. } =
         serde_json::from_slice(bundle).map_err(|_| NotASignature("the bundle has no envelope"))?;
     if !is_bundle(&media_type) {
         return Err(NotASignature("unsupported bundle type"));
     }
+    open_envelope(&envelope, image)
+}
+
+/// Checks that a layer matches its descriptor, and is JSON that is safe to parse.
+pub(super) fn check_layer(layer: &[u8], descriptor: &Descriptor) -> Result<(), NotASignature> {
+    if layer.len() as u64 != descriptor.size || descriptor.size > ATTESTATION_MAX {
+        return Err(WRONG_SIZE);
+    }
+    if Digest::of(descriptor.digest.algorithm(), layer) != descriptor.digest {
+        return Err(NotASignature("the bundle does not match its digest"));
+    }
+    check_values(layer)?;
+    check_unambiguous(layer).map_err(|_| NotASignature("the bundle is invalid JSON or has duplicate keys"))
+}
+
+/// Returns the signature in a DSSE envelope about `image`, and the predicate type of an attestation.
+pub(super) fn open_envelope(
+    envelope: &Envelope,
+    image: &Digest,
+) -> Result<(Option<String>, UnverifiedSignature), NotASignature> {
     if envelope.payload_type != IN_TOTO {
         return Err(NotASignature("unsupported envelope payload type"));
     }
@@ -189,8 +201,8 @@ pub fn extract(
         return Err(NotASignature("the envelope does not have exactly one signature"));
     };
     let signature = decode_base64(sig, SIGNATURE_MAX).ok_or(NotASignature("the signature is not base64"))?;
-    let payload =
-        decode_base64(&envelope.payload, bundle.len()).ok_or(NotASignature("the payload is not base64"))?;
+    let payload = decode_base64(&envelope.payload, envelope.payload.len())
+        .ok_or(NotASignature("the payload is not base64"))?;
     let attestation = check_statement(&payload, image)?;
     Ok((
         attestation,

@@ -1,5 +1,7 @@
 //! Keyless identities, and how they match the claims of a signing certificate.
 
+mod lint;
+
 use std::str::FromStr;
 
 use schemars::JsonSchema;
@@ -8,6 +10,10 @@ use trow_api_spec::pattern::glob_match;
 
 /// The issuer of GitHub Actions' identity tokens.
 pub const GITHUB_ISSUER: &str = "https://token.actions.githubusercontent.com";
+/// The issuer of CircleCI's identity tokens, which may be followed by `/org/ID`.
+const CIRCLECI_ISSUER: &str = "https://oidc.circleci.com";
+/// The start of CircleCI's subjects, which continue with the project's ID.
+const CIRCLECI_PROJECTS: &str = "https://circleci.com/api/v2/projects/";
 /// Maximum length of a pattern, and of a claim that it can match.
 const LENGTH_MAX: usize = 1024;
 
@@ -45,15 +51,44 @@ pub struct Identity {
 impl Identity {
     /// Returns whether a certificate with these claims belongs to the identity.
     pub fn matches(&self, claims: &Claims) -> bool {
-        let matches = |pattern: &Option<ClaimPattern>, claim: &Option<String>| {
-            pattern.as_ref().is_none_or(|pattern| claim.as_ref().is_some_and(|claim| pattern.matches(claim)))
+        self.mismatch(claims).is_none()
+    }
+
+    /// Returns which field keeps the claims from matching, if one does.
+    pub fn mismatch(&self, claims: &Claims) -> Option<&'static str> {
+        let subject =
+            |pattern: &ClaimPattern| claims.subject.as_ref().is_some_and(|claim| pattern.matches(claim));
+        let repository = |pattern: &ClaimPattern| {
+            claims.source_repository.as_ref().is_some_and(|claim| pattern.matches_repository(claim))
         };
-        claims.issuer.as_ref() == Some(&self.issuer)
-            && matches(&self.subject, &claims.subject)
-            && matches(&self.source_repository, &claims.source_repository)
-            && (self.source_repository_owner_id.is_none()
-                || self.source_repository_owner_id == claims.source_repository_owner_id)
-            && (self.source_repository.is_some() || claims.is_subject_in_source_repository())
+        let owner = &self.source_repository_owner_id;
+        if claims.issuer.as_ref() != Some(&self.issuer) {
+            Some("issuer differs")
+        } else if !self.subject.as_ref().is_none_or(subject) {
+            Some("subject differs")
+        } else if !self.source_repository.as_ref().is_none_or(repository) {
+            Some("sourceRepository differs")
+        } else if owner.is_some() && *owner != claims.source_repository_owner_id {
+            Some("sourceRepositoryOwnerId differs")
+        } else if self.source_repository.is_none()
+            && !claims.is_subject_in_source_repository()
+            && !self.names_circleci_owner()
+        {
+            Some("sourceRepository is required, because the subject is outside the repository that ran it")
+        } else {
+            None
+        }
+    }
+
+    /// Returns whether the identity is limited to one project or organization in CircleCI, whose subjects name the
+    /// project that ran the job.
+    fn names_circleci_owner(&self) -> bool {
+        let project =
+            self.subject.as_ref().and_then(|it| it.0.strip_prefix(CIRCLECI_PROJECTS)?.split('/').next());
+        self.issuer.strip_prefix(CIRCLECI_ISSUER).is_some_and(|rest| {
+            rest.starts_with("/org/")
+                || (rest.is_empty() && project.is_some_and(|project| !project.contains('*')))
+        })
     }
 }
 
@@ -79,6 +114,33 @@ pub struct ClaimPattern(String);
 impl ClaimPattern {
     fn matches(&self, claim: &str) -> bool {
         claim.len() <= LENGTH_MAX && glob_match(&self.0, claim)
+    }
+
+    /// CircleCI omits the scheme of a source repository.
+    fn matches_repository(&self, claim: &str) -> bool {
+        fn bare(url: &str) -> &str {
+            url.strip_prefix("https://").unwrap_or(url)
+        }
+        claim.len() <= LENGTH_MAX && glob_match(bare(&self.0), bare(claim))
+    }
+
+    /// Parses the pattern for a source repository, which may also be `host/owner/name`.
+    ///
+    /// # Errors
+    /// Says why the pattern is invalid, or would match anyone.
+    pub fn repository(text: &str) -> Result<ClaimPattern, &'static str> {
+        let has_host =
+            text.split('/').next().is_some_and(|host| host.contains('.') && !host.contains([':', '@']));
+        if has_host && text.contains('/') && !text.contains("://") {
+            format!("https://{text}").parse::<ClaimPattern>()?;
+            return Ok(ClaimPattern(text.to_owned()));
+        }
+        text.parse()
+    }
+
+    /// Returns whether this is a repository without a scheme.
+    pub fn lacks_scheme(&self) -> bool {
+        self.0.parse::<ClaimPattern>().is_err()
     }
 }
 
@@ -183,6 +245,48 @@ mod tests {
         };
         assert!(claims("acme/app").is_subject_in_source_repository());
         assert!(["other/app", "acme/a"].iter().all(|name| !claims(name).is_subject_in_source_repository()));
+    }
+
+    #[test]
+    fn a_circleci_certificate_matches_only_an_identity_that_names_its_owner() {
+        let project = format!("{CIRCLECI_PROJECTS}2c3d/pipeline-definitions/*");
+        let organization = format!("{CIRCLECI_ISSUER}/org/0a1b");
+        for (issuer, subject, repository, mismatch) in [
+            (CIRCLECI_ISSUER, &*project, None, None),
+            (&organization, "https://circleci.com/api/**", None, None),
+            (CIRCLECI_ISSUER, "https://circleci.com/api/**", Some("github.com/acme/*"), None),
+            (CIRCLECI_ISSUER, "https://circleci.com/api/**", Some("https://github.com/acme/app"), None),
+            (CIRCLECI_ISSUER, &project, Some("github.com/other/app"), Some("sourceRepository differs")),
+            (CIRCLECI_ISSUER, "https://circleci.com/api/**", None, Some("sourceRepository is required")),
+            (
+                CIRCLECI_ISSUER,
+                "https://circleci.com/api/v2/projects/*/**",
+                None,
+                Some("sourceRepository is required"),
+            ),
+        ] {
+            let claims = Claims {
+                issuer: Some(issuer.to_owned()),
+                subject: Some(project.replace('*', "4e5f")),
+                source_repository: Some("github.com/acme/app".to_owned()),
+                ..Claims::default()
+            };
+            let identity = Identity {
+                issuer: issuer.to_owned(),
+                subject: subject.parse().ok(),
+                source_repository: repository.map(|text| ClaimPattern::repository(text).unwrap()),
+                source_repository_owner_id: None,
+                trust_root: String::new(),
+            };
+            assert_eq!(
+                identity.mismatch(&claims).and_then(|why| why.split(',').next()),
+                mismatch,
+                "{subject}"
+            );
+        }
+        for text in ["github.com/*/app", "*.com/acme/app", "github.com/**", "acme/app"] {
+            assert!(ClaimPattern::repository(text).is_err(), "{text}");
+        }
     }
 
     proptest! {

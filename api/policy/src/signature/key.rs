@@ -114,7 +114,7 @@ impl PublicKey {
     }
 
     /// Returns whether `signature` is this key's signature of `message`. ECDSA signatures are DER-encoded, and RSA
-    /// signatures use PKCS#1 v1.5. The hash function is the one that cosign uses for the key type.
+    /// signatures use PKCS#1 v1.5. The hash functions are those that cosign uses for the key type.
     pub fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
         let verifies = |algorithm: &'static dyn VerificationAlgorithm| {
             UnparsedPublicKey::new(algorithm, &self.bytes).verify(message, signature).is_ok()
@@ -127,7 +127,12 @@ impl PublicKey {
             }
             // cosign 3 signs envelopes directly, but prehashes payloads (Ed25519ph).
             Kind::Ed25519 => verifies(&algorithm::ED25519) || self.verifies_prehashed(message, signature),
-            Kind::Rsa => verifies(&algorithm::RSA_PKCS1_2048_8192_SHA256),
+            // The signer chooses the hash with `--signature-digest-algorithm`, and the signature does not name it.
+            Kind::Rsa => {
+                verifies(&algorithm::RSA_PKCS1_2048_8192_SHA256)
+                    || verifies(&algorithm::RSA_PKCS1_2048_8192_SHA384)
+                    || verifies(&algorithm::RSA_PKCS1_2048_8192_SHA512)
+            }
         }
     }
 

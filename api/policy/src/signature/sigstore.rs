@@ -16,6 +16,7 @@ use trow_raft_types::{Algorithm, Digest};
 
 pub use root::{BUILT_IN, BUILT_IN_AT, BuiltInRoot, DEFAULT_ROOT, ROOT_MAX, TrustRoot, built_in};
 
+use self::root::Instance;
 use super::identity::Claims;
 use super::signed::NotASignature;
 
@@ -31,6 +32,8 @@ pub struct Keyless {
     /// The digest of the image, or of the payload that names it.
     artifact: ArtifactDigest,
     claims: Claims,
+    /// Whether the log entry has a type that the library does not know, and was found to match the envelope.
+    has_matched_entry: bool,
 }
 
 /// The reason why a keyless signature does not count.
@@ -84,7 +87,8 @@ impl Keyless {
         };
         let artifact =
             hex::decode(artifact.hex()).ok().and_then(|bytes| ArtifactDigest::new(algorithm, bytes).ok());
-        Ok(Keyless { bundle, artifact: artifact.ok_or(NotASignature("unsupported digest"))?, claims })
+        let artifact = artifact.ok_or(NotASignature("unsupported digest"))?;
+        Ok(Keyless { bundle, artifact, claims, has_matched_entry: false })
     }
 
     /// Returns the certificate's claims. Anyone can forge them, so they count only if [`Self::verify`] succeeds.
@@ -98,6 +102,17 @@ impl Keyless {
     /// # Errors
     /// See [`KeylessError`].
     pub fn verify(&self, root: &TrustRoot) -> Result<(), KeylessError> {
+        let mut errors = Vec::new();
+        for instance in &root.instances {
+            let Err(error) = self.verify_with(instance) else { return Ok(()) };
+            errors.push(error);
+        }
+        // The signature is not known to be invalid if one instance lacks its authority.
+        let error = errors.into_iter().min_by_key(|error| matches!(error, KeylessError::Invalid(_)));
+        Err(error.unwrap_or(KeylessError::UnknownAuthority("certificate authority")))
+    }
+
+    fn verify_with(&self, root: &Instance) -> Result<(), KeylessError> {
         let mut policy = VerificationPolicy::any_identity();
         if !root.has_logs {
             policy = policy.skip_tlog_unsafe();
@@ -105,8 +120,33 @@ impl Keyless {
         if !root.has_certificate_logs {
             policy = policy.skip_sct();
         }
-        let verify = |verifier: &sigstore_verify::Verifier| {
-            verifier.verify(Artifact::from_digest(self.artifact.clone()), &self.bundle, &policy).map(drop)
+        let verify_bundle = |verifier: &sigstore_verify::Verifier, bundle: &Bundle| match verifier.verify(
+            Artifact::from_digest(self.artifact.clone()),
+            bundle,
+            &policy,
+        ) {
+            Err(Error::UnsupportedBundle(why))
+                if self.has_matched_entry && why == cosign2::ENTRY_NOT_COMPARED =>
+            {
+                Ok(())
+            }
+            result => result.map(drop),
+        };
+        let verify = |verifier: &sigstore_verify::Verifier| match verify_bundle(verifier, &self.bundle) {
+            // Anyone can add a timestamp, so one that the root cannot verify must not void the other proofs of the time.
+            Err(unknown @ Error::Timestamp(TimestampError::Invalid(_))) => {
+                let mut bundle = self.bundle.clone();
+                let all = std::mem::take(
+                    &mut bundle.verification_material.timestamp_verification_data.rfc3161_timestamps,
+                );
+                let is_valid = all.into_iter().map(Some).chain([None]).any(|timestamp| {
+                    bundle.verification_material.timestamp_verification_data.rfc3161_timestamps =
+                        Vec::from_iter(timestamp);
+                    verify_bundle(verifier, &bundle).is_ok()
+                });
+                if is_valid { Ok(()) } else { Err(unknown) }
+            }
+            result => result,
         };
         let Err(error) = verify(&root.verifier) else { return Ok(()) };
         // Authorities reuse their names, so a new one looks like a forged certificate.

@@ -52,12 +52,12 @@ struct Manifest {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Layer {
-    media_type: String,
-    digest: String,
-    size: u64,
+pub(super) struct Layer {
+    pub(super) media_type: String,
+    pub(super) digest: String,
+    pub(super) size: u64,
     #[serde(default)]
-    annotations: BTreeMap<String, String>,
+    pub(super) annotations: BTreeMap<String, String>,
     #[serde(flatten)]
     _others: UnknownKeys,
 }
@@ -86,14 +86,19 @@ struct Image {
     _others: UnknownKeys,
 }
 
-/// Returns the signatures in a manifest, skipping layers that cannot be signatures.
-pub fn signatures(manifest: &[u8]) -> Result<SignatureList, NotASignature> {
+/// Returns the layers of a manifest that have this media type, newest first.
+pub(super) fn layers(manifest: &[u8], media_type: &str) -> Result<Vec<Layer>, NotASignature> {
     check_unambiguous(manifest)
         .map_err(|_| NotASignature("the manifest is invalid JSON or has duplicate keys"))?;
     let manifest: Manifest =
         serde_json::from_slice(manifest).map_err(|_| NotASignature("the manifest does not list layers"))?;
+    Ok(manifest.layers.into_iter().rev().filter(|layer| layer.media_type == media_type).collect())
+}
+
+/// Returns the signatures in a manifest, skipping layers that cannot be signatures.
+pub fn signatures(manifest: &[u8]) -> Result<SignatureList, NotASignature> {
     let mut listed = SignatureList::default();
-    for layer in manifest.layers.into_iter().rev().filter(|layer| layer.media_type == LAYER) {
+    for layer in layers(manifest, LAYER)? {
         let signature = layer.annotations.get(SIGNATURE).and_then(|text| decode_base64(text, SIGNATURE_MAX));
         let (Some(signature), Ok(digest)) = (signature, layer.digest.parse()) else { continue };
         if layer.size > PAYLOAD_MAX {

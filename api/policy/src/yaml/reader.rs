@@ -82,11 +82,13 @@ impl<'n> Fields<'n> {
 pub(crate) struct Reader {
     syntax: Syntax,
     errors: Vec<Invalid>,
+    /// Warnings about valid values that may not mean what their author intended.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Reader {
     pub(crate) fn new(syntax: Syntax) -> Reader {
-        Reader { syntax, errors: Vec::new() }
+        Reader { syntax, errors: Vec::new(), warnings: Vec::new() }
     }
 
     pub(crate) fn is_strict(&self) -> bool {

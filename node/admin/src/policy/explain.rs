@@ -152,7 +152,7 @@ async fn seen_images(
 }
 
 fn signature(
-    KeylessSignature { attestation, claims, trust_root, identities }: KeylessSignature,
+    KeylessSignature { attestation, claims, trust_root, identities, mismatches }: KeylessSignature,
 ) -> ImageSignature {
     ImageSignature {
         attestation,
@@ -160,6 +160,7 @@ fn signature(
         error: trust_root.clone().err(),
         trust_root: trust_root.ok(),
         identities,
+        mismatches,
     }
 }
 

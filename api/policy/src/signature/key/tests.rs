@@ -103,3 +103,18 @@ fn no_damage_panics_and_none_leaves_the_key_as_it_was() {
         assert!(PublicKey::from_pem(&written(&longer)).is_err());
     }
 }
+
+#[test]
+fn an_rsa_signature_counts_with_each_sha_2_hash_and_not_with_sha_1() {
+    let fixture: serde_json::Value =
+        serde_json::from_str(include_str!("../fixtures/keys/rsa-hashes.json")).unwrap();
+    let key = PublicKey::from_pem(fixture["key"].as_str().unwrap()).unwrap();
+    for (hash, counts) in [("sha1", false), ("sha256", true), ("sha384", true), ("sha512", true)] {
+        let signature = STANDARD.decode(fixture[hash].as_str().unwrap()).unwrap();
+        assert_eq!(
+            (key.verifies(b"message", &signature), key.verifies(b"other", &signature)),
+            (counts, false),
+            "{hash}"
+        );
+    }
+}

@@ -1,5 +1,6 @@
 //! Trust roots: the certificate authorities, logs and timestamp authorities of a Sigstore instance.
 
+use serde::de::IgnoredAny;
 use sigstore_trust_root::{SIGSTORE_GITHUB_TRUSTED_ROOT, SIGSTORE_PRODUCTION_TRUSTED_ROOT, TrustedRoot};
 use sigstore_verify::Verifier;
 
@@ -7,6 +8,8 @@ use super::provider;
 
 /// Maximum size of a `trusted_root.json`, in bytes. GitHub's has about 32,000.
 pub const ROOT_MAX: usize = 256 << 10;
+/// The maximum number of instances in a trust root.
+const INSTANCES_MAX: usize = 4;
 /// The trust root of an identity that names none.
 pub const DEFAULT_ROOT: &str = "sigstore";
 /// The release date of the library that contains the built-in roots, in milliseconds since the Unix epoch. Update it
@@ -47,8 +50,13 @@ pub fn built_in(name: &str) -> Option<&'static BuiltInRoot> {
     BUILT_IN.iter().find(|root| root.name == name)
 }
 
-/// A valid trust root.
+/// A valid trust root. A signature counts if one of its instances verifies it.
 pub struct TrustRoot {
+    pub(super) instances: Vec<Instance>,
+}
+
+/// The authorities of one Sigstore instance.
+pub(super) struct Instance {
     pub(super) verifier: Verifier,
     /// The same without the validity periods of its certificate authorities. It only tells a retired authority from an
     /// unknown one, and never accepts a signature.
@@ -58,7 +66,7 @@ pub struct TrustRoot {
 }
 
 impl TrustRoot {
-    /// Parses a `trusted_root.json`.
+    /// Parses a `trusted_root.json`, or several in a row, as `gh attestation trusted-root` prints them.
     ///
     /// # Errors
     /// Says why the root is invalid, or could never verify a signature.
@@ -67,6 +75,36 @@ impl TrustRoot {
         if json.len() > ROOT_MAX {
             return Err(format!("a trust root must not exceed {ROOT_MAX} bytes"));
         }
+        let (mut documents, mut instances) =
+            (serde_json::Deserializer::from_str(json).into_iter::<IgnoredAny>(), Vec::new());
+        loop {
+            let start = documents.byte_offset();
+            match documents.next() {
+                None if !instances.is_empty() => return Ok(TrustRoot { instances }),
+                None => return Err("not a Sigstore trusted_root.json: the file is empty".to_owned()),
+                Some(Err(why)) => return Err(format!("not a Sigstore trusted_root.json: {why}")),
+                Some(Ok(_)) if instances.len() == INSTANCES_MAX => {
+                    return Err(format!("a trust root must not have more than {INSTANCES_MAX} documents"));
+                }
+                Some(Ok(_)) => {}
+            }
+            let instance = Instance::parse(&json[start..documents.byte_offset()]);
+            let position = instances.len() + 1;
+            instances
+                .push(instance.map_err(|why| {
+                    if position == 1 { why } else { format!("document {position}: {why}") }
+                })?);
+        }
+    }
+
+    /// Returns the number of Sigstore instances that the root has.
+    pub fn instances(&self) -> usize {
+        self.instances.len()
+    }
+}
+
+impl Instance {
+    fn parse(json: &str) -> Result<Instance, String> {
         let mut root =
             TrustedRoot::from_json(json).map_err(|why| format!("not a Sigstore trusted_root.json: {why}"))?;
         if root.certificate_authorities.is_empty() {
@@ -77,7 +115,7 @@ impl TrustRoot {
         }
         let verifier = Verifier::new(&root).map_err(|why| why.to_string())?;
         root.certificate_authorities.iter_mut().for_each(|authority| authority.valid_for = None);
-        Ok(TrustRoot {
+        Ok(Instance {
             verifier,
             timeless: Verifier::new(&root).map_err(|why| why.to_string())?,
             has_logs: !root.tlogs.is_empty(),

@@ -4,6 +4,7 @@
 #[path = "../../../../../chaos-tests/src/sigstore.rs"]
 mod instance;
 mod real;
+mod tagged_attestations;
 mod tuf;
 
 use proptest::prelude::*;
@@ -222,5 +223,20 @@ proptest! {
         *at.get_mut(&mut bytes) ^= flip;
         *field = BASE64_STANDARD.encode(bytes).into();
         prop_assert_ne!(check_bundle(&sigstore, &bundle), Outcome::Valid);
+    }
+}
+
+#[test]
+fn a_root_with_one_instance_on_each_line_accepts_the_signatures_of_each() {
+    let instances = [(); 3].map(|()| Sigstore::default());
+    let root = format!("{}\r\n{}\n", instances[0].root(), instances[1].root());
+    let check =
+        |sigstore| outcome(parse_bundle(&signed(sigstore, &Signing::default()).to_string(), &image()), &root);
+    let unknown = Outcome::Failed(KeylessError::UnknownAuthority("transparency log"));
+    assert_eq!(instances.each_ref().map(check), [Outcome::Valid, Outcome::Valid, unknown]);
+    for (text, says) in
+        [(format!("{root}{{}}"), "document 3"), (root.repeat(3), "more than 4"), (" ".to_owned(), "empty")]
+    {
+        assert!(TrustRoot::parse(&text).err().unwrap().contains(says), "{says}");
     }
 }
