@@ -1,5 +1,7 @@
 //! A policy, and an image that runs because of a signature which is gone.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,7 +10,7 @@ use chaos_tests::cluster::Cluster;
 use chaos_tests::image::MANIFEST;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, SigningKey as _};
 use serde_json::json;
-use trow_raft_types::Algorithm;
+use trow_raft_types::{Algorithm, Digest};
 
 use super::review::Hooks;
 use super::write::OURS;
@@ -30,6 +32,7 @@ impl Writer {
         // From this level, the stored policy has a closing `---`, which earlier versions cannot parse.
         let level = cluster.admin.status(&cluster.nodes[0].client()).await?["level"].as_u64();
         let end = if level >= Some(trow_raft_types::command::SYNTAX_LEVEL.into()) { "\n---\n" } else { "" };
+        let has_presence = level >= Some(trow_raft_types::command::PRESENCE_LEVEL.into());
         if level >= Some(trow_raft_types::command::SCAN_LEVEL.into()) {
             policy["namespaces"] =
                 json!([{ "match": ["scanned"], "vulnerabilities": { "severity": "high" } }]);
@@ -42,11 +45,20 @@ impl Writer {
             policy["allow"].as_array_mut().context("rules")?.push(
                 json!({ "image": "attested.test/**", "minimumReleaseAge": "3d", "attestations": attestations }),
             );
-            self.trust(cluster).await?;
+            self.trust(cluster, if has_presence { 2 } else { 1 }).await?;
         }
         if level >= Some(trow_raft_types::command::MUTATE_LEVEL.into()) {
             policy["namespaces"][0]["mutate"] = false.into();
             policy["allow"][0]["mutate"] = false.into();
+        }
+        // An image that is admitted before its minimum release age is set, and therefore stays allowed.
+        let mut images = BTreeMap::new();
+        if has_presence {
+            images.insert(format!("attested.test/kept@{}", Digest::sha256(b"kept")), true);
+            Hooks::of(cluster).await?.expect_decisions(&images).await?;
+            policy["identities"]["ci"]["sourceRepository"] = "git.test/acme/app".into();
+            let rule = json!({ "image": "attested.test/kept", "minimumReleaseAge": "3d" });
+            policy["allow"].as_array_mut().context("rules")?.push(rule);
         }
         let file = file.to_str().context("a path of text")?;
         // The first one becomes an earlier revision.
@@ -76,8 +88,8 @@ impl Writer {
             json!({ "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer] });
         let tag = format!("{}.sig", digest(&image).replace(':', "-"));
         let signature = self.manifest(repo, MANIFEST, &signed, &[&tag]).await?;
-        self.record.images =
-            [(format!("{OURS}/{repo}:v1"), true), (format!("{OURS}/team/app:v1"), false)].into();
+        images.extend([(format!("{OURS}/{repo}:v1"), true), (format!("{OURS}/team/app:v1"), false)]);
+        self.record.images = images;
         Hooks::of(cluster).await?.expect_decisions(&self.record.images).await?;
 
         self.delete(&format!("/v2/{repo}/manifests/{tag}")).await?;

@@ -9,9 +9,10 @@ use super::record::administered;
 use super::writer::Writer;
 
 impl Writer {
-    pub async fn trust(&mut self, cluster: &Cluster) -> Result<()> {
+    pub async fn trust(&mut self, cluster: &Cluster, instances: usize) -> Result<()> {
         let file = cluster.root().join("root.log");
-        std::fs::write(&file, Sigstore::default().root().to_string())?;
+        let roots: Vec<String> = (0..instances).map(|_| Sigstore::default().root().to_string()).collect();
+        std::fs::write(&file, roots.join("\n"))?;
         let (file, image) =
             (file.display().to_string(), format!("attested.test/app@{}", Digest::sha256(b"approved")));
         for command in [

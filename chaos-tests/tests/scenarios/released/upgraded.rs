@@ -13,7 +13,9 @@ use chaos_tests::mixed::{Mixed, Shared};
 use chaos_tests::report::{check_history, scenario};
 use chaos_tests::upstream::Upstream;
 use chaos_tests::{audit, binary, fault};
-use trow_raft_types::command::{MUTATE_LEVEL, RECORDS_LEVEL, SCAN_LEVEL, SYNTAX_LEVEL, TRUST_LEVEL};
+use trow_raft_types::command::{
+    MUTATE_LEVEL, PRESENCE_LEVEL, RECORDS_LEVEL, SCAN_LEVEL, SYNTAX_LEVEL, TRUST_LEVEL,
+};
 
 use super::opened::{alone, risen};
 use super::record::Record;
@@ -130,6 +132,11 @@ async fn three(released: &Path, fixture: Option<&str>) -> Result<()> {
     if (SYNTAX_LEVEL..MUTATE_LEVEL).contains(&u32::try_from(record.level)?) {
         let policy = "version: 1\ndefault: allow\nnamespaces: [{match: [mesh], mutate: false}]\n";
         set(&cluster, "policy", policy, 1, "because a rule or namespace has `mutate`").await?;
+    }
+    if (SYNTAX_LEVEL..PRESENCE_LEVEL).contains(&u32::try_from(record.level)?) {
+        let policy =
+            "version: 1\nidentities: {ci: {issuer: 'https://i.test', sourceRepository: git.test/acme/app}}\n";
+        set(&cluster, "policy", policy, 1, "because a `sourceRepository` has no scheme").await?;
     }
     for index in 0..3 {
         stop(&mut cluster, index)?;
