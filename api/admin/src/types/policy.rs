@@ -223,7 +223,7 @@ pub struct ImageSignature {
     pub error: Option<String>,
     /// The policy's identities that made it.
     pub identities: Vec<String>,
-    /// If it is valid and has no identity, the closest identities, each with the field that does not match.
+    /// If it is valid but not by one of the rule's identities, each of them with the field that does not match.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mismatches: Vec<String>,
 }

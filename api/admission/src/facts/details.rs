@@ -1,6 +1,6 @@
 //! Looks up what helps a person to understand a decision: the image's age, and who signed it.
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use trow_api_policy::image_policy::{Fact, Policy, ReleaseAge, RequiredFacts};
 
 use super::{FactSources, Tenant, look_up, name_too_long};
@@ -47,14 +47,18 @@ impl FactSources {
             needs.iter().any(|needs| !needs.signed_by.is_empty() || !needs.attestations.is_empty());
         let survey = async {
             let repository = image.repository.as_ref().ok_or_else(name_too_long)?;
+            let digest =
+                timeout_at(deadline, self.digest(image)).await.map_err(|_| "timed out; try again")??;
+            let attesters = needs.iter().flat_map(|needs| &needs.attestations).flat_map(|it| &it.signed_by);
+            let required =
+                needs.iter().flat_map(|needs| &needs.signed_by).chain(attesters).cloned().collect();
             self.signatures
-                .survey(repository, self.digest(image).await?.ok_or("image not found")?, policy)
+                .survey(repository, digest.ok_or("image not found")?, (policy, required), deadline)
                 .await
         };
-        let (signatures, incomplete) = match look_up(needs_signatures, deadline, survey).await {
-            Fact::Known(found) => found,
-            Fact::Unknown(why) => (Vec::new(), Some(why)),
-            Fact::NotChecked => (Vec::new(), None),
+        let (signatures, incomplete) = match needs_signatures {
+            true => survey.await.unwrap_or_else(|why| (Vec::new(), Some(why))),
+            false => (Vec::new(), None),
         };
         ImageFacts { age, age_note, held_back: held.map(|held| held.notice(minimum)), signatures, incomplete }
     }

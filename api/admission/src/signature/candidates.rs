@@ -10,13 +10,14 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use trow_api_policy::signature::attestation::{ATTESTATION_BYTES_MAX, ATTESTATION_MAX};
 use trow_api_policy::signature::signed::{
-    Descriptor, NotASignature, SIGNATURE_BYTES_MAX, SIGNATURES_MAX, UnverifiedSignature,
+    Descriptor, NotASignature, SIGNATURE_BYTES_MAX, SIGNATURE_MANIFEST_MAX, SIGNATURES_MAX,
+    UnverifiedSignature,
 };
 use trow_api_policy::signature::sigstore::Keyless;
 use trow_api_policy::signature::{AttestationType, att_tag, bundle, simple_signing};
 use trow_raft_types::Digest;
 
-use super::reader::{ReadFailure, SignatureReader, too_many_signatures};
+use super::reader::{ReadFailure, SignatureReader, manifest_too_large, too_many_signatures};
 
 const OTHER_TYPE: NotASignature = NotASignature("the statement has another type");
 
@@ -133,6 +134,10 @@ impl Walk<'_> {
     /// Visits the candidates in a manifest. The format is detected from the content, regardless of the location.
     async fn visit_manifest(&mut self, manifest: &[u8]) -> Result<(), ReadFailure> {
         if *self.wanted == Wanted::Signatures {
+            // The manifest under an `.att` tag can be larger, because scanners append to it.
+            if manifest.len() as u64 > SIGNATURE_MANIFEST_MAX {
+                return Err(manifest_too_large());
+            }
             return match bundle::bundle_descriptor(manifest) {
                 Ok(descriptor) => self.visit_bundle(descriptor).await,
                 Err(_) => self.visit_payloads(manifest).await,

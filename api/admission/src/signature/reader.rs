@@ -15,11 +15,12 @@ use trow_api_oci::registry::referrers::{self, ReferrersPage};
 use trow_api_oci::upstreams::{PullError, Upstreams};
 use trow_api_oci::{Blobs, ByteStream};
 use trow_api_policy::signature::bundle::BUNDLE;
-use trow_api_policy::signature::signed::{Descriptor, SIGNATURE_MANIFEST_MAX, SIGNATURES_MAX};
+use trow_api_policy::signature::signed::{Descriptor, SIGNATURES_MAX};
 use trow_api_policy::signature::simple_signing::ARTIFACT;
 use trow_api_spec::UpstreamName;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
+use trow_raft_types::limits::MANIFEST_MAX;
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use super::candidates::Wanted;
@@ -213,7 +214,7 @@ impl SignatureReader {
 fn own_manifest(metadata: &Metadata, repo: &RepoName, digest: &Digest) -> Result<Option<Bytes>, ReadFailure> {
     let view = metadata.local();
     match view.manifest(repo, digest).map_err(state_failure)? {
-        Some(row) if row.size <= SIGNATURE_MANIFEST_MAX => view.body(digest).map_err(state_failure),
+        Some(row) if row.size <= MANIFEST_MAX as u64 => view.body(digest).map_err(state_failure),
         Some(_) => Err(manifest_too_large()),
         None => Ok(None),
     }
@@ -229,7 +230,7 @@ async fn migrating_manifest<F: Future<Output = Result<Option<Bytes>, ReadFailure
         return Ok(Some(manifest));
     }
     match tolerate(source.manifest(&reference, false).await).map_err(|error| error.why)? {
-        (Some(found), _) if found.size > SIGNATURE_MANIFEST_MAX => Err(manifest_too_large()),
+        (Some(found), _) if found.size > MANIFEST_MAX as u64 => Err(manifest_too_large()),
         (Some(found), _) => Ok(found.bytes),
         (None, _) => here().await,
     }
@@ -241,7 +242,7 @@ async fn upstream_manifest(
     reference: Reference,
 ) -> Result<Option<Bytes>, ReadFailure> {
     match upstreams.manifest(name, &reference, false).await {
-        Ok(pulled) if pulled.size > SIGNATURE_MANIFEST_MAX => Err(manifest_too_large()),
+        Ok(pulled) if pulled.size > MANIFEST_MAX as u64 => Err(manifest_too_large()),
         Ok(pulled) => Ok(pulled.bytes),
         Err(PullError::NotFound) => Ok(None),
         Err(error) => Err(upstream_failure(name, &error)),
@@ -284,7 +285,7 @@ pub(super) fn too_many_signatures() -> ReadFailure {
     format!("the image exceeds the limit of {SIGNATURES_MAX} signatures")
 }
 
-fn manifest_too_large() -> ReadFailure {
+pub(super) fn manifest_too_large() -> ReadFailure {
     "the signature manifest is too large".to_owned()
 }
 

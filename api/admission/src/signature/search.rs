@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
 use trow_api_policy::signature::identity::Claims;
 use trow_api_policy::signature::sigstore::{Keyless, KeylessError, TrustRoot};
 use trow_api_policy::signature::{Identity, Signer};
@@ -23,8 +24,6 @@ use super::signers::TrustedSigner;
 /// How long a search continues after its first valid signature, which is all that a rule needs. The other signers are
 /// worth storing, but not a timeout.
 const OTHERS_WAIT: Duration = Duration::from_millis(250);
-/// The maximum number of identities for which a signature says why they do not match.
-const MISMATCHES_MAX: usize = 5;
 
 /// Returns the positions of the `signers` that signed what is `wanted`.
 ///
@@ -138,7 +137,7 @@ pub struct KeylessSignature {
     pub trust_root: Result<String, String>,
     /// The policy's identities that made it.
     pub identities: Vec<String>,
-    /// If it is valid and has no identity, why the closest ones do not match.
+    /// If it is valid but not by one of the rule's identities, why each does not match.
     pub mismatches: Vec<String>,
 }
 
@@ -146,19 +145,25 @@ pub struct KeylessSignature {
 pub(super) async fn survey(
     reader: &SignatureReader,
     image: Digest,
-    identities: Vec<(String, Identity)>,
+    (identities, required): (Vec<(String, Identity)>, Vec<String>),
     roots: Vec<(String, Option<Cow<'static, str>>)>,
+    deadline: Instant,
 ) -> (Vec<KeylessSignature>, Option<ReadFailure>) {
-    let survey = Arc::new(Mutex::new(Survey { identities, roots, ..Survey::default() }));
-    let signatures = visit_all(reader, image, &Wanted::Signatures, survey.clone()).await;
-    let attestations = visit_all(reader, image, &Wanted::AllAttestations, survey.clone()).await;
+    let survey = Arc::new(Mutex::new(Survey { identities, required, roots, ..Survey::default() }));
+    let read = timeout_at(deadline, async {
+        let signatures = visit_all(reader, image, &Wanted::Signatures, survey.clone()).await;
+        signatures.and(visit_all(reader, image, &Wanted::AllAttestations, survey.clone()).await)
+    });
+    let incomplete = read.await.unwrap_or_else(|_| Err("timed out; try again".to_owned())).err();
     let found = std::mem::take(&mut survey.lock().found);
-    (found, signatures.and(attestations).err())
+    (found, incomplete)
 }
 
 #[derive(Default)]
 struct Survey {
     identities: Vec<(String, Identity)>,
+    /// The names of the signers that the image's rule lists.
+    required: Vec<String>,
     /// The trust roots to try, starting with those of the policy.
     roots: Vec<(String, Option<Cow<'static, str>>)>,
     parsed: ParsedRoots,
@@ -178,16 +183,11 @@ impl Visitor for Survey {
         let made_it = |identity: &Identity| {
             valid_under.contains(&&identity.trust_root) && identity.matches(keyless.claims())
         };
+        let required =
+            Vec::from_iter(self.identities.iter().filter(|(name, _)| self.required.contains(name)));
         let mut mismatches = Vec::new();
-        if !valid_under.is_empty() && !self.identities.iter().any(|(_, identity)| made_it(identity)) {
-            let mut closest = Vec::from_iter(&self.identities);
-            let shared = |identity: &Identity| {
-                identity.mismatch(keyless.claims()).map(|why| why.starts_with("source"))
-            };
-            closest.sort_by_key(|(_, it)| {
-                (keyless.claims().issuer.as_ref() != Some(&it.issuer), shared(it) == Some(false))
-            });
-            mismatches.extend(closest.into_iter().take(MISMATCHES_MAX).map(|(name, identity)| {
+        if !valid_under.is_empty() && !required.iter().any(|(_, identity)| made_it(identity)) {
+            mismatches.extend(required.into_iter().map(|(name, identity)| {
                 format!("{name}: {}", identity.mismatch(keyless.claims()).unwrap_or("trustRoot differs"))
             }));
         }

@@ -183,9 +183,11 @@ impl Verifier {
         &self,
         repository: &Repository,
         image: Digest,
-        policy: &Policy,
+        (policy, required): (&Policy, Vec<String>),
+        deadline: tokio::time::Instant,
     ) -> Result<(Vec<KeylessSignature>, Option<String>), String> {
-        let _permit = self.inner.attestation_permits.acquire().await;
+        let permit = tokio::time::timeout_at(deadline, self.inner.attestation_permits.acquire()).await;
+        let _permit = permit.map_err(|_| "timed out; try again")?;
         let identities: Vec<_> =
             policy.identities().map(|(name, identity)| (name.to_owned(), identity.clone())).collect();
         let mut roots = Vec::new();
@@ -200,7 +202,8 @@ impl Verifier {
                 roots.push((name.clone(), trust_roots::find(&view, name).map_err(state_failure)?));
             }
         }
-        Ok(search::survey(&self.inner.reader(repository), image, identities, roots).await)
+        Ok(search::survey(&self.inner.reader(repository), image, (identities, required), roots, deadline)
+            .await)
     }
 }
 

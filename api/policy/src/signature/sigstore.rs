@@ -17,7 +17,7 @@ use trow_raft_types::{Algorithm, Digest};
 pub use root::{BUILT_IN, BUILT_IN_AT, BuiltInRoot, DEFAULT_ROOT, ROOT_MAX, TrustRoot, built_in};
 
 use self::root::Instance;
-use super::identity::Claims;
+use super::identity::{Claims, GITHUB_ISSUER};
 use super::signed::NotASignature;
 
 /// Maximum number of log entries, and of timestamps, in a bundle. Each costs several signature checks.
@@ -74,10 +74,14 @@ impl Keyless {
             .then(|| sigstore_crypto::parse_certificate_info(certificate).ok())
             .flatten()
             .ok_or(NotASignature("the certificate is malformed or too large"))?;
+        // GitHub's certificates have had the URL only since 2023.
+        let is_github = info.issuer.as_deref() == Some(GITHUB_ISSUER);
+        let name = info.ci_claims.deprecated_github.workflow_repository.as_ref().filter(|_| is_github);
+        let older = name.map(|name| format!("https://github.com/{name}"));
         let claims = Claims {
             issuer: info.issuer,
             subject: info.identity.map(|name| name.as_str().to_owned()),
-            source_repository: info.ci_claims.source_repository_uri,
+            source_repository: info.ci_claims.source_repository_uri.or(older),
             source_repository_owner_id: info.ci_claims.source_repository_owner_identifier,
             github_repository: info.ci_claims.deprecated_github.workflow_repository,
         };
@@ -134,7 +138,11 @@ impl Keyless {
         };
         let verify = |verifier: &sigstore_verify::Verifier| match verify_bundle(verifier, &self.bundle) {
             // Anyone can add a timestamp, so one that the root cannot verify must not void the other proofs of the time.
-            Err(unknown @ Error::Timestamp(TimestampError::Invalid(_))) => {
+            Err(
+                unknown @ Error::Timestamp(
+                    TimestampError::Invalid(_) | TimestampError::OutsideAuthorityValidity { .. },
+                ),
+            ) => {
                 let mut bundle = self.bundle.clone();
                 let all = std::mem::take(
                     &mut bundle.verification_material.timestamp_verification_data.rfc3161_timestamps,

@@ -21,22 +21,38 @@ const GITLAB_ISSUER: &str = "https://gitlab.com";
 const GENERIC_SEGMENTS: [&str; 10] =
     ["", "api", "v1", "v2", "projects", "pipelines", "orgs", "organizations", "groups", "users"];
 /// Domains in which anyone can obtain an address.
-const SHARED_DOMAINS: [&str; 14] = [
+const SHARED_DOMAINS: &[&str] = &[
     "gmail.com",
     "googlemail.com",
-    "outlook.com",
-    "hotmail.com",
+    "outlook.*",
+    "hotmail.*",
     "live.com",
-    "yahoo.com",
+    "msn.com",
+    "yahoo.*",
+    "aol.com",
     "icloud.com",
+    "me.com",
+    "mac.com",
     "proton.me",
-    "protonmail.com",
+    "protonmail.*",
+    "pm.me",
+    "fastmail.*",
+    "gmx.*",
+    "web.de",
+    "mail.com",
+    "mail.ru",
+    "yandex.*",
+    "qq.com",
+    "163.com",
+    "126.com",
+    "naver.com",
     "users.noreply.github.com",
-    "developer.gserviceaccount.com",
-    "appspot.gserviceaccount.com",
-    "cloudbuild.gserviceaccount.com",
-    "gcp-sa-*.iam.gserviceaccount.com",
 ];
+/// The suffix of Google's service accounts. Only `PROJECT.iam` before it names an owner.
+const GOOGLE_ACCOUNTS: &str = ".gserviceaccount.com";
+/// The names before `.iam` that Google's service agents of all projects share.
+const SERVICE_AGENTS: &[&str] =
+    &["gcp-sa-*", "*-system", "*-robot", "*-robot-prod", "*-accounts", "containerregistry"];
 
 impl Identity {
     /// Returns the warnings, each starting with the field that it is about.
@@ -91,6 +107,15 @@ impl Identity {
     }
 
     fn subject_problem(&self, subject: &str) -> Option<&'static str> {
+        if !subject.contains("://") && self.source_repository.is_some() {
+            return Some("a certificate for an email address has no sourceRepository");
+        }
+        if self.issuer == GITLAB_ISSUER && subject.contains("://") && !subject.contains("**") {
+            let is_complete = subject.matches("//").count() == 2 && subject.contains('@');
+            return (!is_complete).then_some(
+                "GitLab's subjects look like https://gitlab.com/GROUP/PROJECT//FILE@refs/tags/TAG",
+            );
+        }
         if !self.is_github() {
             return None;
         }
@@ -107,10 +132,19 @@ impl Identity {
             && (!segments[7].contains(['@', '*']) || (!is_open && segments[7].ends_with("ml")))
         {
             Some("the workflow is followed by its Git reference, as in release.yml@refs/tags/*")
-        } else if !is_open && segments.len() < 10 && !is_commit(&segments[7..]) {
+        } else if !is_open
+            && segments.len() < 10
+            && !(self.source_repository.is_some() && is_commit(&segments[7..]))
+        {
             Some(
                 "a Git reference looks like @refs/heads/BRANCH or @refs/tags/TAG, and only ** matches a slash",
             )
+        } else if fixed > 8 && !["heads", "tags", "pull"].iter().any(|kind| glob_match(segments[8], kind)) {
+            Some("a Git reference starts with refs/heads/ or refs/tags/")
+        } else if subject.contains("/slsa-framework/slsa-github-generator/")
+            && self.source_repository.is_none()
+        {
+            Some("this is a reusable workflow, so set sourceRepository to the repositories that call it")
         } else {
             None
         }
@@ -161,7 +195,12 @@ fn regex_problem(pattern: &str) -> Option<&'static str> {
 fn is_ownerless(pattern: &str) -> bool {
     match pattern.split_once('@') {
         Some((user, domain)) if !user.contains('/') => {
-            user.contains('*') && SHARED_DOMAINS.iter().any(|shared| glob_match(shared, domain))
+            let is_in = |patterns: &[&str], name| patterns.iter().any(|pattern| glob_match(pattern, name));
+            let is_shared = match domain.strip_suffix(GOOGLE_ACCOUNTS) {
+                Some(rest) => rest.strip_suffix(".iam").is_none_or(|project| is_in(SERVICE_AGENTS, project)),
+                None => is_in(SHARED_DOMAINS, domain),
+            };
+            user.contains('*') && is_shared
         }
         _ => {
             let path = pattern.split_once("://").map_or(pattern, |(_, path)| path);
@@ -201,6 +240,8 @@ mod tests {
                     "WORKFLOW/*.yml",
                     "WORKFLOW/release.yml@main",
                     "WORKFLOW/release.yml@refs/*",
+                    "WORKFLOW/release.yml@*",
+                    "WORKFLOW/release.yml@refs/tag/*",
                     "WORKFLOW/release.yml@refs/tags/.*",
                     "WORKFLOW/release.yml@refs/tags/v[0-9]",
                     "https://github.com/acme/app",
@@ -238,9 +279,13 @@ mod tests {
 
     #[test]
     fn an_identity_without_an_owner_causes_a_warning() {
-        for subject in
-            ["https://circleci.com/api/**", "https://circleci.com/api/v2/projects/*/**", "*@gmail.com"]
-        {
+        for subject in [
+            "https://circleci.com/api/**",
+            "https://circleci.com/api/v2/projects/*/**",
+            "*@gmail.com",
+            "*@cloudservices.gserviceaccount.com",
+            "service-*@compute-system.iam.gserviceaccount.com",
+        ] {
             assert!(
                 warnings(&format!("issuer: https://oidc.circleci.com, subject: '{subject}'"))
                     .contains("names no owner")
@@ -260,6 +305,7 @@ mod tests {
             "issuer: https://oidc.circleci.com, subject: 'https://circleci.com/api/v2/projects/2c3d/**'",
             "issuer: 'https://acme.auth0.com/', subject: '*@example.com'",
             "issuer: https://accounts.google.com, subject: dev@gmail.com",
+            "issuer: https://accounts.google.com, subject: '*@acme.iam.gserviceaccount.com'",
         ] {
             assert_eq!(warnings(fields), "", "{fields}");
         }

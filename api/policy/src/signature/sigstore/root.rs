@@ -88,12 +88,11 @@ impl TrustRoot {
                 }
                 Some(Ok(_)) => {}
             }
-            let instance = Instance::parse(&json[start..documents.byte_offset()]);
-            let position = instances.len() + 1;
-            instances
-                .push(instance.map_err(|why| {
-                    if position == 1 { why } else { format!("document {position}: {why}") }
-                })?);
+            match Instance::parse(&json[start..documents.byte_offset()]) {
+                Ok(instance) => instances.push(instance),
+                Err(why) if instances.is_empty() => return Err(why),
+                Err(why) => return Err(format!("document {}: {why}", instances.len() + 1)),
+            }
         }
     }
 
