@@ -5,38 +5,71 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use trow_api_oci::cooldown::{Releases, Use};
 use trow_api_oci::records::{self, Update, UpdateError};
 use trow_api_spec::UpstreamName;
 use trow_raft_consensus::Metadata;
-use trow_raft_state::{StateError, View};
+use trow_raft_state::View;
 use trow_raft_types::command::{RECORDS_LEVEL, SYSTEM};
-use trow_raft_types::{Digest, RecordChange, Tag, clock};
+use trow_raft_types::{Digest, Tag, clock};
 
-/// The maximum number of writes in progress.
-const PENDING_MAX: usize = 1024;
+/// The maximum number of admissions that are being recorded.
+const PENDING_MAX: usize = 4096;
 /// The maximum length of a namespace's name in Kubernetes.
 const NAMESPACE_MAX: usize = 63;
+/// How often, and how many times, the cached tag of a Pod without a digest is read. Its node pulls it after the review.
+const FOLLOW: (Duration, usize) = (Duration::from_millis(500), 120);
 
 /// The admission of an upstream image.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct AdmittedImage {
     pub name: UpstreamName,
     pub tag: Option<Tag>,
-    pub digest: Digest,
+    /// The digest, unless the review did not need it.
+    pub digest: Option<Digest>,
     pub how: Use,
 }
 
 impl AdmittedImage {
-    fn change(&self, view: &View, namespace: &str) -> Result<Option<RecordChange>, StateError> {
-        Releases { view, name: &self.name, now: clock::now() }.keep(
-            namespace,
-            self.digest,
-            &self.tag,
-            self.how,
-        )
+    async fn record(&self, metadata: &Metadata, namespace: &str) -> Result<(), UpdateError> {
+        let (Some(tag), None) = (&self.tag, self.digest) else {
+            return self.keep(metadata, namespace, self.digest).await;
+        };
+        let (policy, mut recorded) = (metadata.local().policy_revision()?, None);
+        for _ in 0..FOLLOW.1 {
+            let cached = metadata.local().tag(self.name.as_stored(), tag)?.map(|row| row.digest);
+            // Under a new minimum, a pull must confer nothing.
+            if metadata.local().policy_revision()? != policy {
+                break;
+            }
+            if std::mem::replace(&mut recorded, cached) != cached {
+                self.keep(metadata, namespace, cached).await?;
+            }
+            tokio::time::sleep(FOLLOW.0).await;
+        }
+        Ok(())
+    }
+
+    async fn keep(
+        &self,
+        metadata: &Metadata,
+        namespace: &str,
+        digest: Option<Digest>,
+    ) -> Result<(), UpdateError> {
+        let Some(digest) = digest else { return Ok(()) };
+        let plan = |view: &View| {
+            let change = Releases { view, name: &self.name, now: clock::now() }
+                .keep(namespace, digest, &self.tag, self.how)?;
+            Ok::<_, UpdateError>(Update { changes: Vec::from_iter(change), audit: None, result: () })
+        };
+        // Most admissions change nothing, and need no quorum to find that out.
+        if !plan(&metadata.local())?.changes.is_empty() {
+            records::update(metadata, SYSTEM, plan).await?;
+        }
+        Ok(())
     }
 }
 
@@ -47,38 +80,28 @@ pub(super) struct AdmissionRecorder {
 }
 
 impl AdmissionRecorder {
-    /// Starts recording the images that are not recorded yet.
-    pub(super) fn record(
-        &self,
-        metadata: &Metadata,
-        namespace: &str,
-        images: Vec<AdmittedImage>,
-    ) -> Result<(), StateError> {
+    /// Starts recording the images.
+    pub(super) fn record(&self, metadata: &Metadata, namespace: &str, images: Vec<AdmittedImage>) {
         if namespace.len() > NAMESPACE_MAX
             || namespace.contains(' ')
             || metadata.check_level(RECORDS_LEVEL).is_err()
         {
-            return Ok(());
+            return;
         }
         for image in images {
-            let (is_new, key) =
-                (image.change(&metadata.local(), namespace)?.is_some(), (namespace.to_owned(), image));
-            let mut pending = self.pending.lock();
-            if !is_new || pending.len() >= PENDING_MAX || !pending.insert(key.clone()) {
+            // The admissions that wait for a pull must leave room for the others.
+            let limit = if image.digest.is_some() { PENDING_MAX } else { PENDING_MAX / 2 };
+            let (key, mut pending) = ((namespace.to_owned(), image), self.pending.lock());
+            if pending.len() >= limit || !pending.insert(key.clone()) {
                 continue;
             }
             let (pending, metadata) = (self.pending.clone(), metadata.clone());
             tokio::spawn(async move {
-                let plan = |view: &View| {
-                    let changes = Vec::from_iter(key.1.change(view, &key.0)?);
-                    Ok::<_, UpdateError>(Update { changes, audit: None, result: () })
-                };
-                if let Err(error) = records::update(&metadata, SYSTEM, plan).await {
+                if let Err(error) = key.1.record(&metadata, &key.0).await {
                     tracing::debug!(repo = %key.1.name, namespace = key.0, %error, "failed to record admission");
                 }
                 pending.lock().remove(&key);
             });
         }
-        Ok(())
     }
 }

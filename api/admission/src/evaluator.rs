@@ -157,7 +157,7 @@ impl ImageEvaluator {
         }
     }
 
-    /// Describes the admission of an upstream image, if its digest is known. `checked` is the one whose age was checked.
+    /// Describes the admission of an upstream image. `checked` is the digest whose age was checked.
     fn admission(
         &self,
         image: &ResolvedImage,
@@ -167,19 +167,18 @@ impl ImageEvaluator {
         let (Some(Repository::Upstream(name)), tag) = (&image.repository, image.name.tag.clone()) else {
             return None;
         };
-        let cached =
-            || self.sources.metadata.local().tag(name.as_stored(), tag.as_ref()?).ok()?.map(|row| row.digest);
-        let digest = checked.or(image.name.digest).or_else(cached)?;
+        let digest = checked.or(image.name.digest);
         if tenant.enforced.is_zero() {
             return Some(AdmittedImage { name: name.clone(), tag, digest, how: Use::Unenforced });
         }
+        let digest = digest?;
         // One view must show both, or an approval that was just revoked would leave the digest allowed.
         let how = self.sources.releases(name, |it| {
             let age = it.age(digest, Consumer::Namespace(tenant.namespace, tenant.enforced))?;
             let after_revocation = it.inherited(digest)?.revoked_at;
             Ok(age.satisfies(tenant.enforced).then_some(Use::Enforced { after_revocation }))
         });
-        Some(AdmittedImage { name: name.clone(), tag, digest, how: how.ok()?? })
+        Some(AdmittedImage { name: name.clone(), tag, digest: Some(digest), how: how.ok()?? })
     }
 
     /// Returns whether the image could be allowed, based on its names alone. If not, no lookup is needed.

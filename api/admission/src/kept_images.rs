@@ -35,7 +35,7 @@ pub(super) fn warnings(policy: &Policy, view: &View) -> Result<Vec<String>, Stat
     warnings.extend(lines(kept, "stays allowed", "only because it is already in use"));
     if view.record(WorkloadsListed::KIND, "")?.is_none() && !enforces_minimum(view)? {
         warnings.push(
-            "without retention.running, Trow knows only the images that its webhook has admitted, so a workload that has \
+            "without a list of workloads from retention.running, Trow knows only the images that its webhook has admitted, so a workload that has \
              created no Pod since then must wait for the cooldown of its image"
                 .to_owned(),
         );

@@ -126,7 +126,13 @@ impl Reviewer {
             let (decisions, admitted) =
                 self.decide(review, active, &scope, until).await.map_err(PolicyError::State)?;
             if self.policy.is_still_current(&snapshot)? || attempts == ATTEMPTS_MAX {
-                self.record_admission(review, &decisions, admitted).map_err(PolicyError::State)?;
+                if !review.request.is_dry_run() && decisions.iter().all(Decision::is_admitted) {
+                    self.admissions.record(
+                        &self.evaluator.sources.metadata,
+                        review.request.namespace(),
+                        admitted,
+                    );
+                }
                 return Ok(self.respond(review, active, &decisions));
             }
             attempts += 1;
@@ -183,18 +189,6 @@ impl Reviewer {
         let context = context(review, active, scope, &other_hosts, &admitted, until);
         let decisions = self.evaluator.decide(context, review.images).await;
         Ok((decisions, admitted.into_inner()))
-    }
-
-    fn record_admission(
-        &self,
-        review: &PendingReview<'_>,
-        decisions: &[Decision],
-        images: Vec<AdmittedImage>,
-    ) -> Result<(), StateError> {
-        if review.request.is_dry_run() || !decisions.iter().all(Decision::is_admitted) {
-            return Ok(());
-        }
-        self.admissions.record(&self.evaluator.sources.metadata, review.request.namespace(), images)
     }
 
     fn respond(

@@ -8,7 +8,7 @@ mod warnings;
 
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use trow_api_admin::endpoints::policy::{
     CheckImagePolicy, GetImagePolicy, GetImagePolicyHistory, SetImagePolicy,
 };
@@ -49,11 +49,10 @@ pub struct ImagePolicy {
 }
 
 impl ImagePolicy {
-    /// Brings those records up to date, if `policy` has a minimum.
-    async fn record_releases(&self, policy: &Policy) {
-        if let Some(releases) = self.releases.as_ref().filter(|_| !policy.longest_release_age().is_zero()) {
-            releases.catch_up().await;
-        }
+    /// Returns the warnings for a policy that is not being set.
+    async fn preview(&self, policy: &Policy) -> Result<Vec<String>, AdminError> {
+        let doubt = OptionFuture::from(self.releases.as_ref().map(|it| it.before_preview(policy))).await;
+        Ok(self.explainer.warnings(policy)?.into_iter().chain(doubt.flatten()).collect())
     }
 }
 
@@ -101,8 +100,7 @@ async fn check(r: Request<CheckImagePolicy, ImagePolicy>) -> Result<PolicyCheck,
     let document = converted.as_ref().unwrap_or(&text);
     let policy = Policy::parse(document).map_err(AdminError::Policy)?;
     check_settable(&r.metadata, &r.state.explainer, document, &policy)?;
-    r.state.record_releases(&policy).await;
-    let mut warnings = r.state.explainer.warnings(&policy)?;
+    let mut warnings = r.state.preview(&policy).await?;
     // A file is also checked before it is put into the Kubernetes object that manages the policy.
     warnings
         .extend(check_source((r.state.source)().await).unwrap_or_else(|managed| Some(managed.to_string())));
@@ -113,7 +111,7 @@ async fn check(r: Request<CheckImagePolicy, ImagePolicy>) -> Result<PolicyCheck,
 async fn set(r: Request<SetImagePolicy, ImagePolicy>) -> Result<Committed<SetPolicyResponse>, AdminError> {
     let metadata = &r.metadata;
     let actor = r.actor();
-    let ImagePolicy { explainer, source: origin, .. } = &*r.state;
+    let ImagePolicy { explainer, source: origin, releases, .. } = &*r.state;
     let base = r.parameters()?.revision;
     let body = r.body();
     let text = request::text(body, "a policy", LENGTH_MAX).await?;
@@ -124,9 +122,8 @@ async fn set(r: Request<SetImagePolicy, ImagePolicy>) -> Result<Committed<SetPol
         None => (text, false),
     };
     let policy = Policy::parse(&document).map_err(AdminError::Policy)?;
-    r.state.record_releases(&policy).await;
-    let (applied, mut warnings) = commit_policy(metadata, explainer, actor, base, document, &policy).await?;
-    r.state.record_releases(&policy).await;
+    let (applied, mut warnings) =
+        commit_policy(metadata, (explainer, releases.as_ref()), actor, base, document, &policy).await?;
     warnings.extend(doubt);
     let log_id = applied.index;
     Ok(commit_response(SetPolicyResponse { revision: log_id, converted, warnings, log_id }, &applied))
@@ -139,15 +136,17 @@ async fn set(r: Request<SetImagePolicy, ImagePolicy>) -> Result<Committed<SetPol
 /// Fails if the policy was not set, or the outcome is unknown.
 pub async fn commit_policy(
     metadata: &Metadata,
-    explainer: &Explainer,
+    (explainer, releases): (&Explainer, Option<&ReleaseJobs>),
     actor: &str,
     base: Option<u64>,
     document: String,
     policy: &Policy,
 ) -> Result<(Applied, Vec<String>), AdminError> {
     check_settable(metadata, explainer, &document, policy)?;
+    let doubt = OptionFuture::from(releases.map(|releases| releases.before_change(policy))).await;
     // Compute warnings first, so that an error means that the policy was not set.
-    let warnings = explainer.warnings(policy)?;
+    let mut warnings = explainer.warnings(policy)?;
+    warnings.extend(doubt.flatten());
     let command = Command::SetPolicy { base, document: document.into() };
     let applied = metadata.propose(actor, command).await.map_err(propose_error)?;
     if let (Some(base), Outcome::Rejected(Rejection::RevisionDiffers { current })) = (base, &applied.outcome)
@@ -156,6 +155,7 @@ pub async fn commit_policy(
     }
     let applied = accepted(applied)?;
     metadata.wait_applied_everywhere(applied.index, PROPAGATION_TIMEOUT).await;
+    OptionFuture::from(releases.map(|releases| releases.after_change(policy))).await;
     tracing::info!(revision = applied.index, by = actor, warnings = warnings.len(), "image policy updated");
     Ok((applied, warnings))
 }

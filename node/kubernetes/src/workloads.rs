@@ -91,6 +91,8 @@ impl WorkloadWatch {
                     used.digests.extend(container.runs);
                     if may_start {
                         used.running.entry(namespace.clone()).or_default().extend(container.runs);
+                    } else if let Some(digest) = container.runs {
+                        used.finished.entry(namespace.clone()).or_default().insert(digest);
                     }
                     if container.may_pull && !platforms.is_empty() {
                         used.platforms.extend(platforms.iter().cloned());

@@ -111,11 +111,11 @@ impl FactSources {
         let results =
             join_all(references.iter().map(|tag| self.upstreams.look_up(name, tag, not_before))).await;
         // A platform's manifest inherits the age of the tag's index, once that is cached.
-        if known.is_empty()
-            && let ([tag], [Ok(Some(other))]) = (&references[..], &results[..])
+        if let ([Reference::Tag(tag)], [Ok(Some(other))]) = (&references[..], &results[..])
             && *other != age.digest
+            && self.releases(name, |it| Ok(it.history(tag)?.value.find(age.digest).is_none()))?
         {
-            drop(self.upstreams.manifest(name, tag, true).await);
+            drop(self.upstreams.manifest(name, &Reference::Digest(*other), false).await);
         }
         if age.age.is_none() {
             drop(self.upstreams.manifest(name, &by_digest, false).await);
@@ -123,6 +123,10 @@ impl FactSources {
         self.catch_up().await;
         results.into_iter().try_for_each(|result| result.map(drop)).map_err(|error| error.to_string())?;
         if !tags()?.is_empty() {
+            // This confirms nothing, but stores the inherited tags.
+            if self.releases(name, |it| Ok(it.release(age.digest)?.value.tags.is_empty()))? {
+                drop(self.upstreams.look_up(name, &by_digest, clock::now()).await);
+            }
             return Ok(true);
         }
         let found =

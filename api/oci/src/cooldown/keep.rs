@@ -19,6 +19,8 @@ pub enum Use {
     },
     /// It was admitted without an enforced minimum.
     Unenforced,
+    /// It is in use, and it is unknown since when, as after an upgrade or a restore.
+    Found,
     /// It is running while the namespace enforces this minimum. That alone is no reason to keep it, because its Pod may
     /// have bypassed admission.
     Running(Duration),
@@ -41,16 +43,21 @@ impl Releases<'_> {
                 new.ran_under_ms = None;
                 new.after_revocation = new.after_revocation.max(after_revocation);
             }
-            Use::Unenforced if revision == 0 || old.ran_under_ms.is_some() => new.ran_under_ms = Some(0),
-            Use::Unenforced => {}
+            Use::Unenforced | Use::Found if revision == 0 || old.ran_under_ms.is_some() => {
+                new.ran_under_ms = Some(0)
+            }
+            Use::Unenforced | Use::Found => {}
             Use::Running(enforced) => {
                 new.ran_under_ms = (revision == 0 || !old.counts_under(enforced)).then_some(millis(enforced));
             }
         }
+        new.was_listed |= matches!(how, Use::Found | Use::Running(_));
         for tag in tags.into_iter().take(TAGS_MAX) {
             let last = self.history(tag)?.value.find(digest).map(|it| it.last);
             if new.tags.len() < TAGS_MAX || new.tags.contains_key(tag) {
-                let known = new.tags.entry(tag.clone()).or_default();
+                // A restored history lacks the later releases, and must not make a workload return to an earlier one.
+                let known =
+                    new.tags.entry(tag.clone()).or_insert(if how == Use::Found { self.now } else { 0 });
                 *known = last.unwrap_or(*known);
             }
         }

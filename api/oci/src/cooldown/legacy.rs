@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use trow_raft_state::StateError;
-use trow_raft_types::{Digest, RecordClass, RecordKind, Reference};
+use trow_raft_types::{Digest, RecordClass, RecordKind};
 
-use super::{Release, Releases, key};
+use super::{Release, Releases};
 use crate::records::Record;
 
 /// A digest that was requested while it was in cooldown. The key is the requested tag or digest.
@@ -14,9 +14,6 @@ pub struct Cooldown {
     pub digest: Digest,
     /// When it first did so.
     pub at: u64,
-    /// The age at which the upstream is known to have still returned it.
-    #[serde(default)]
-    pub confirmed_ms: u64,
 }
 
 impl Record for Cooldown {
@@ -68,19 +65,17 @@ impl Releases<'_> {
         }
         let date = ReleaseDate::get(self.view, &self.digest_key(digest))?.map(|it| it.value.published);
         release.first = release.first.into_iter().chain(date).min();
-        // Those versions accepted a digest by its age alone, unless one of these records said otherwise.
-        let mut limits = Vec::new();
+        // Those versions admitted a digest by its age alone, unless it was marked.
+        let mut marked_after = None;
         for tag in &release.tags {
-            let key = key(self.repo(), &Reference::Tag(tag.clone()));
-            let cooldown = Cooldown::get(self.view, &key)?.filter(|it| it.value.digest == digest);
-            limits.extend(cooldown.map(|it| it.value.confirmed_ms));
-            if let Some(mark) = Withdrawal::get(self.view, &key)?.filter(|it| it.value.digest == digest) {
-                limits.push(mark.value.after_ms);
-                release.revoked_at = release.revoked_at.max(1);
+            if let Some(mark) =
+                Withdrawal::get(self.view, &self.tag_key(tag))?.filter(|it| it.value.digest == digest)
+            {
+                (marked_after, release.revoked_at) = (Some(mark.value.after_ms), release.revoked_at.max(1));
             }
         }
         if let Some(first) = release.first.filter(|_| is_new) {
-            release.last = limits.into_iter().min().map_or(self.now, |age| first.saturating_add(age));
+            release.last = marked_after.map_or(self.now, |age| first.saturating_add(age));
         }
         Ok(())
     }

@@ -54,10 +54,12 @@ impl Releases<'_> {
     pub fn observe(&self, policy: &Policy, response: &Response) -> Result<Vec<RecordChange>, StateError> {
         let (at, mut changes) = (response.requested_at, Vec::new());
         let tag = if let Reference::Tag(tag) = &response.reference { Some(tag) } else { None };
-        if let Some(digest) = response.digest
-            && (tag.is_some() || self.inherited(digest)?.tags.is_empty())
-        {
-            changes.extend(self.next_release(policy, digest, tag, response)?);
+        match response.digest {
+            Some(digest) if tag.is_some() || self.inherited(digest)?.tags.is_empty() => {
+                changes.extend(self.next_release(policy, digest, tag, response)?);
+            }
+            Some(digest) => changes.extend(self.inherit_tags(digest)?),
+            None => {}
         }
         let Some(tag) = tag else { return Ok(changes) };
         let Stored { revision, value: mut history } = self.history(tag)?;
@@ -86,6 +88,18 @@ impl Releases<'_> {
         let mut changes = self.cached_releases(policy, tag, None)?;
         changes.extend(self.put_history(policy, tag, history)?);
         Ok(changes)
+    }
+
+    /// Returns the change that stores the tags of a platform's index with the platform, so that they outlast the cache.
+    fn inherit_tags(&self, digest: Digest) -> Result<Option<RecordChange>, StateError> {
+        let Stored { revision, value: mut release } = self.release(digest)?;
+        if !release.tags.is_empty() {
+            return Ok(None);
+        }
+        let inherited = self.inherited(digest)?;
+        (release.first, release.tags) =
+            (inherited.first, inherited.tags.into_iter().take(TAGS_MAX).collect());
+        Ok(Some(release.put(&self.digest_key(digest), revision)))
     }
 
     fn next_release(

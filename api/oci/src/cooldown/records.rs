@@ -107,8 +107,10 @@ pub struct Kept {
     pub ran_under_ms: Option<u64>,
     /// The [`Release::revoked_at`] that was known when the digest was admitted. A later revocation voids the record.
     pub after_revocation: u64,
-    /// The tags by which the namespace named it, each with its [`Sighting::last`], or 0 if the tag never had it.
+    /// The tags by which the namespace named it, each with its [`Sighting::last`] or an estimate of that.
     pub tags: BTreeMap<Tag, u64>,
+    /// Whether the list of workloads has had it.
+    pub was_listed: bool,
     /// When it was last admitted or seen running, to within a day.
     pub used: u64,
     /// The fields of later versions.

@@ -115,7 +115,7 @@ impl ReleaseAge {
             }
             Presence::Removed { successor: None } => {
                 format!(
-                    "{removed}, so it stays denied; use another release, or if you trust this one, {approve}"
+                    "{removed}; unless the upstream restores it, use another release, or if you trust this one, {approve}"
                 )
             }
             Presence::Unknown(why) => format!(

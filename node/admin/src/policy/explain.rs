@@ -84,8 +84,7 @@ pub(super) async fn explain(r: Request<ExplainImages, ImagePolicy>) -> Result<Ex
     let judge = match request.document {
         Some(draft) => {
             let by = ParsedPolicy::parse(draft, None).await?;
-            r.state.record_releases(&by.policy).await;
-            answer.warnings = explainer.warnings(&by.policy)?;
+            answer.warnings = r.state.preview(&by.policy).await?;
             PolicyEvaluation { explainer, by, before: Some(set) }
         }
         None => PolicyEvaluation { explainer, by: set, before: None },

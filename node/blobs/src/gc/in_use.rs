@@ -59,6 +59,8 @@ pub struct NamedUse {
     pub digests: BTreeSet<Digest>,
     /// The namespaces in which it runs or will run, each with the digests that its unfinished Pods report.
     pub running: BTreeMap<String, BTreeSet<Digest>>,
+    /// The digests that its finished Pods report, by namespace.
+    pub finished: BTreeMap<String, BTreeSet<Digest>>,
 }
 
 /// A function that returns the [`NamedImages`], or `None` unless the list is complete.

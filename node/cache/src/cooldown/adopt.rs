@@ -1,7 +1,9 @@
 //! Creates the records for what was cached before a minimum was set, or by an earlier version.
 
+use std::time::Duration;
+
 use trow_api_oci::cooldown::legacy::{Cooldown, Withdrawal};
-use trow_api_oci::cooldown::{Release, Releases, image_name, parse_key};
+use trow_api_oci::cooldown::{Release, Releases, image_name, millis, parse_key};
 use trow_api_oci::records::{Record as _, Stored};
 use trow_api_policy::image_policy::Policy;
 use trow_api_spec::UpstreamName;
@@ -33,7 +35,11 @@ pub(super) fn cached_tags(
 }
 
 /// Returns the changes that store the ages of an earlier version. Only the first change of each record applies. Blocks.
-pub(super) fn legacy_ages(view: &View, has_minimum: bool, now: u64) -> Result<Vec<RecordChange>, StateError> {
+pub(super) fn legacy_ages(
+    view: &View,
+    policy: Option<&Policy>,
+    now: u64,
+) -> Result<Vec<RecordChange>, StateError> {
     let (mut cooldowns, mut marked, mut changes) = (Vec::new(), Vec::new(), Vec::new());
     Cooldown::scan(view, |key, stored| cooldowns.extend(parse_key(key).zip(Some(stored.value))))?;
     Withdrawal::scan(view, |key, stored| marked.extend(parse_key(key).zip(Some(stored.value))))?;
@@ -47,25 +53,27 @@ pub(super) fn legacy_ages(view: &View, has_minimum: bool, now: u64) -> Result<Ve
         release.revoked_at = release.revoked_at.max(1);
         changes.push(release.put(&releases.digest_key(digest), revision));
     }
-    for ((name, reference), Cooldown { digest, at, confirmed_ms }) in cooldowns {
+    for ((name, reference), Cooldown { digest, at }) in cooldowns {
         let (releases, Reference::Tag(tag)) = (Releases { view, name: &name, now }, reference) else {
             continue;
         };
-        if let Stored { revision: 0, value: mut release } = releases.release(digest)? {
-            let first = *release.first.get_or_insert(at);
-            if release.tags.is_empty() {
-                release.last = first.saturating_add(confirmed_ms);
-            }
+        let Stored { revision, value: mut release } = releases.release(digest)?;
+        let first = *release.first.get_or_insert(at);
+        if revision == 0 {
             release.tags.insert(tag.clone());
             changes.push(release.put(&releases.digest_key(digest), 0));
         }
-        if let Stored { revision: 0, value: mut history } = releases.history(&tag)? {
+        // An older one counts as confirmed, but its tag must not advance to it without a response.
+        let is_young = |minimum: Duration| minimum.is_zero() || now.saturating_sub(first) < millis(minimum);
+        if policy.is_some_and(|policy| policy.all_release_ages().all(is_young))
+            && let Stored { revision: 0, value: mut history } = releases.history(&tag)?
+        {
             history.push(digest, at);
             history.since = now;
             changes.push(history.put(&releases.tag_key(&tag), 0));
         }
     }
-    if has_minimum {
+    if policy.is_some() {
         each_cached(view, |name, digest, tags| {
             let (releases, repo) = (Releases { view, name, now }, name.as_stored());
             let is_attachment = tags.iter().any(|tag| Subject::from_tag_name(tag).is_some())

@@ -1,35 +1,35 @@
 //! The leader's jobs for the minimum release age.
 
+mod policy_change;
+
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::Router;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
-use http::Method;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use trow_api_oci::cooldown::legacy::Converted;
 use trow_api_oci::cooldown::{Kept, Release, TagHistory, WorkloadsListed};
 use trow_api_oci::records::Record as _;
 use trow_api_policy::image_policy::{Fact, Labels, Policy};
 use trow_api_spec::repository_resolver::RepositoryResolver;
 use trow_blobs::gc::in_use::ListNamedImages;
-use trow_cluster::call::{self, PeerCall, PeerCalls};
+use trow_cluster::call::PeerCalls;
 use trow_raft_consensus::{Job, Metadata, blocking};
 use trow_raft_state::StateError;
-use trow_raft_types::command::{PRESENCE_LEVEL, SYSTEM};
+use trow_raft_types::command::{PRESENCE_LEVEL, SYSTEM, TRUST_LEVEL};
 use trow_raft_types::limits::RECORD_CHANGES_MAX;
-use trow_raft_types::{Command, Outcome, RecordChange, clock};
+use trow_raft_types::{Command, Digest, Outcome, RecordChange, clock};
 
 use super::schedule::{self, Attempts, Due};
 use super::workloads::{Pass, Running};
 use super::{Cooldowns, RecordError, adopt, cleanup};
+use crate::cache::Cache;
 use crate::in_use::upstream_image;
 
 const CONFIRM_JOB: Job =
-    Job { name: "confirm releases", interval: Duration::from_secs(1), level: PRESENCE_LEVEL };
+    Job { name: "confirm releases", interval: Duration::from_secs(1), level: TRUST_LEVEL };
 const RECORD_JOB: Job =
     Job { name: "record releases in use", interval: Duration::from_secs(3), ..CONFIRM_JOB };
 const CLEANUP_JOB: Job = Job { name: "expire releases", interval: Duration::from_secs(60), ..CONFIRM_JOB };
@@ -54,6 +54,8 @@ pub struct ReleaseJobParts {
     pub calls: PeerCalls,
     /// Makes the lookups.
     pub cooldowns: Cooldowns,
+    /// Downloads indexes.
+    pub cache: Cache,
     /// Lists the workloads, if `retention.running` is set.
     pub list: Option<ListNamedImages>,
     /// Resolves this registry's own names.
@@ -76,24 +78,6 @@ impl ReleaseJobs {
     /// Creates the component.
     pub fn new(parts: ReleaseJobParts) -> ReleaseJobs {
         ReleaseJobs { parts: Arc::new(parts), adopted: Arc::default(), unseen: Arc::default() }
-    }
-
-    /// Returns the route that serves the other nodes.
-    pub fn peer_router(&self) -> Router {
-        call::route::<CatchUp>(self.clone())
-    }
-
-    /// Makes the leader record the current workloads and cached tags now. After a failure, it does so within seconds.
-    pub async fn catch_up(&self) {
-        if self.parts.metadata.check_level(PRESENCE_LEVEL).is_ok() {
-            let done = async {
-                let index = self.parts.calls.call_leader(CatchUp {}, self).await?;
-                drop(self.parts.metadata.applied().wait_for(|applied| *applied >= index).await);
-                Ok::<_, call::CallError>(())
-            };
-            let result = tokio::time::timeout(CatchUp::TIMEOUT, done).await;
-            tracing::debug!(?result, "recorded releases in use");
-        }
     }
 
     /// Runs the jobs whenever this node is the leader. Never returns.
@@ -139,15 +123,20 @@ impl ReleaseJobs {
     async fn record(&self) -> Result<(), RecordError> {
         let (mut adopted, metadata) = (self.adopted.lock().await, &self.parts.metadata);
         let policy = self.parts.cooldowns.policy()?;
-        if metadata.local().record(Converted::KIND, "")?.is_none() {
-            let (view, has_minimum) = (metadata.local(), policy.is_some());
-            self.adopt(blocking(move || adopt::legacy_ages(&view, has_minimum, clock::now())).await?).await?;
+        // Until that level, a node of an earlier version may admit images without recording anything.
+        if metadata.check_level(PRESENCE_LEVEL).is_ok()
+            && metadata.local().record(Converted::KIND, "")?.is_none()
+        {
+            self.forget_list().await?;
+            let (view, policy) = (metadata.local(), policy.clone().map(|(_, policy)| policy));
+            self.adopt(blocking(move || adopt::legacy_ages(&view, policy.as_deref(), clock::now())).await?)
+                .await?;
             self.commit(vec![Converted {}.put("", 0)]).await?;
         }
         if self.parts.list.is_some() {
             self.compare_workloads().await?;
-        } else if let Some(row) = metadata.local().record(WorkloadsListed::KIND, "")? {
-            self.commit(vec![WorkloadsListed::KIND.change("", row.revision, None)]).await?;
+        } else {
+            self.forget_list().await?;
         }
         if let Some((revision, policy)) = policy.filter(|(revision, _)| revision != &*adopted) {
             let (view, cooldowns) = (metadata.local(), self.parts.cooldowns.clone());
@@ -158,6 +147,12 @@ impl ReleaseJobs {
             *adopted = revision;
         }
         Ok(())
+    }
+
+    /// Makes the namespaces keep everything in the next list of workloads.
+    async fn forget_list(&self) -> Result<(), RecordError> {
+        let row = self.parts.metadata.local().record(WorkloadsListed::KIND, "")?;
+        self.commit(Vec::from_iter(row.map(|row| WorkloadsListed::KIND.change("", row.revision, None)))).await
     }
 
     async fn adopt(&self, mut changes: Vec<RecordChange>) -> Result<(), RecordError> {
@@ -209,11 +204,23 @@ impl ReleaseJobs {
         for (image, used) in named.images {
             let (tag, pinned) = (image.tag.clone(), image.digest);
             let Some((name, _)) = upstream_image(&self.parts.resolver, &addresses, image) else { continue };
+            let pin =
+                |reported: BTreeSet<Digest>| reported.into_iter().map(move |digest| pinned.unwrap_or(digest));
             for (namespace, reported) in used.running {
-                let digests = running.entry((name.clone(), namespace, tag.clone())).or_default();
-                digests.extend(pinned.map_or(reported, |digest| [digest].into()));
+                let workloads = running.entry((name.clone(), namespace, tag.clone())).or_default();
+                workloads.is_active = true;
+                workloads.named.extend(pinned);
+                workloads.started.extend(pin(reported));
+            }
+            for (namespace, reported) in used.finished {
+                running
+                    .entry((name.clone(), namespace, tag.clone()))
+                    .or_default()
+                    .finished
+                    .extend(pin(reported));
             }
         }
+        running.retain(|_, workloads| workloads.is_active);
         Ok(Some(running))
     }
 
@@ -272,22 +279,5 @@ impl ReleaseJobs {
             }
         }
         result
-    }
-}
-
-#[derive(Clone, Serialize, Deserialize)]
-struct CatchUp {}
-
-impl PeerCall for CatchUp {
-    /// The applied log index.
-    type Response = u64;
-    type Handler = ReleaseJobs;
-    const METHOD: Method = Method::POST;
-    const PATH: &str = "/cache/releases/record";
-    const TIMEOUT: Duration = Duration::from_secs(2);
-
-    async fn handle(self, jobs: &ReleaseJobs) -> Result<u64, String> {
-        jobs.record().await.map_err(|error| error.to_string())?;
-        jobs.parts.metadata.local().applied().map_err(|error| error.to_string())
     }
 }

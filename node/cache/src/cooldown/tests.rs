@@ -8,6 +8,7 @@ use trow_api_oci::cooldown::legacy::{Converted, Cooldown, ReleaseDate, Withdrawa
 use trow_api_oci::cooldown::{Approval, DAY, Kept, Release, TagHistory};
 use trow_api_oci::records::Record;
 
+use super::workloads::Workloads;
 use bench::{Bench, digest, tag};
 use model::{Rules as _, Upstream};
 
@@ -100,7 +101,7 @@ fn the_ages_approvals_and_marks_of_earlier_versions_carry_over() {
         now,
         vec![
             Withdrawal { digest: digest(3), after_ms: DAY }.put(&key("b"), 0),
-            Cooldown { digest: digest(4), at: now - DAY, confirmed_ms: 0 }.put(&key("a"), 0),
+            Cooldown { digest: digest(4), at: now - DAY }.put(&key("a"), 0),
             ReleaseDate { published: start }.put(&key(&digest(5).to_string()), 0),
             Approval::default().put(&key(&digest(6).to_string()), 0),
         ],
@@ -127,4 +128,69 @@ fn the_ages_approvals_and_marks_of_earlier_versions_carry_over() {
     bench.run_jobs(&mut upstream, &[]);
     upstream.is_down = true;
     assert_eq!(admitted(&mut bench, &mut upstream), [1, 2, 4, 5, 6]);
+}
+
+/// Returns the workloads of `prod` that name the tag `a`.
+fn workloads(started: &[u32], named: &[u32], finished: &[u32]) -> Workloads {
+    let [started, named, finished] =
+        [started, named, finished].map(|it| it.iter().copied().map(digest).collect());
+    Workloads { is_active: true, started, named, finished }
+}
+
+#[test]
+fn an_idle_workload_keeps_the_digest_that_it_last_used_and_not_one_that_was_pulled_since() {
+    for finished in [&[1][..], &[]] {
+        let (mut bench, mut upstream) = (Bench::new(true), Upstream::default());
+        upstream.publish("a", 1);
+        if finished.is_empty() {
+            bench.admit(&mut upstream, "prod", Some("a"), None, false);
+        }
+        upstream.publish("a", 2);
+        bench.pull(&mut upstream, "a");
+        bench.list(upstream.now, workloads(&[], &[], finished));
+        bench.set_policy(&upstream, POLICY);
+        assert_eq!(bench.admit(&mut upstream, "prod", Some("a"), None, true), Some(1), "{finished:?}");
+    }
+}
+
+#[test]
+fn raising_a_minimum_keeps_only_digests_that_have_started() {
+    let (mut bench, mut upstream) = (Bench::new(true), Upstream::default());
+    bench.set_policy(&upstream, POLICY);
+    bench.list(upstream.now, workloads(&[1], &[1, 2], &[]));
+    let mut admitted =
+        |bench: &mut Bench| [1, 2].map(|it| bench.admit(&mut upstream, "prod", None, Some(it), true));
+    assert_eq!(admitted(&mut bench), [None, None]);
+    bench.set_policy(&Upstream::default(), "minimumReleaseAge: 7d");
+    assert_eq!(admitted(&mut bench), [Some(1), None]);
+}
+
+#[test]
+fn after_a_restore_a_tag_resolves_to_the_running_digest_and_not_to_that_of_the_backup() {
+    let (mut bench, mut upstream) = (Bench::of_earlier_version(), Upstream::default());
+    bench.cache(1, Some("a"), upstream.now);
+    upstream.now += 10 * DAY;
+    bench.set_policy(&upstream, POLICY);
+    bench.convert(upstream.now);
+    bench.list(upstream.now, workloads(&[2], &[], &[]));
+    upstream.now += 1;
+    upstream.publish("a", 3);
+    assert_eq!(bench.admit(&mut upstream, "prod", Some("a"), None, true), Some(2));
+    assert_eq!(bench.admit(&mut upstream, "other", Some("a"), None, true), Some(1));
+}
+
+#[test]
+fn an_old_digest_that_an_earlier_version_held_back_stays_admitted_but_is_not_served_by_tag() {
+    let (mut bench, mut upstream) = (Bench::of_earlier_version(), Upstream::default());
+    bench.cache(1, None, upstream.now);
+    bench.commit(
+        upstream.now,
+        vec![Cooldown { digest: digest(1), at: upstream.now }.put("f/up.test/app a", 0)],
+    );
+    upstream.now += 10 * DAY;
+    upstream.publish("a", 2);
+    bench.set_policy(&upstream, POLICY);
+    bench.convert(upstream.now);
+    assert_eq!(bench.admit(&mut upstream, "prod", Some("a"), Some(1), true), Some(1));
+    assert_eq!(bench.pull(&mut upstream, "a"), None);
 }

@@ -18,10 +18,30 @@ use super::cleanup::KEEP;
 use super::schedule::Due;
 
 /// How long after its admission a workload may be missing from the list, in milliseconds.
-const LIST_LAG: u64 = 10_000;
+const LIST_LAG: u64 = 30_000;
 
-/// The digests that run or will run, by repository, namespace and tag. A tag whose Pods report none has an empty set.
-pub(super) type Running = HashMap<(UpstreamName, String, Option<Tag>), BTreeSet<Digest>>;
+/// The workloads by repository, namespace and tag.
+pub(super) type Running = HashMap<(UpstreamName, String, Option<Tag>), Workloads>;
+
+/// The digests of the workloads that name one tag in one namespace.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Workloads {
+    /// Whether one of them runs or will run.
+    pub is_active: bool,
+    /// The digests that containers have started with.
+    pub started: BTreeSet<Digest>,
+    /// The digests that templates and Pods name. Admission may be denying them.
+    pub named: BTreeSet<Digest>,
+    /// The digests of finished Pods.
+    pub finished: BTreeSet<Digest>,
+}
+
+/// The use of a digest in a namespace.
+#[derive(Default)]
+struct Usage {
+    tags: BTreeSet<Option<Tag>>,
+    has_started: bool,
+}
 
 /// One comparison of the records with the workloads.
 pub(super) struct Pass<'a> {
@@ -40,12 +60,15 @@ impl Pass<'_> {
         let (mut changes, mut in_use) = (Vec::new(), HashSet::new());
         // After an upgrade or a restore, it is unknown under which minimum a workload was admitted.
         let is_first = self.view.record(WorkloadsListed::KIND, "")?.is_none();
-        for ((name, namespace, digest), tags) in self.digests()? {
-            in_use.insert(Kept::key(name.as_stored(), namespace, digest));
+        for ((name, namespace, digest), Usage { tags, has_started }) in self.digests()? {
+            let key = Kept::key(name.as_stored(), namespace, digest);
+            let is_recorded = self.view.record(Kept::KIND, &key)?.is_some();
+            in_use.insert(key);
             let how = match self.enforced(name, namespace, digest, tags.iter().map(Option::as_ref)) {
-                _ if is_first => Use::Unenforced,
-                Some(minimum) => Use::Running(minimum),
-                None => continue,
+                _ if is_first => Use::Found,
+                // Raising a minimum must not admit what the lower one denies.
+                Some(minimum) if minimum.is_zero() || has_started || is_recorded => Use::Running(minimum),
+                _ => continue,
             };
             let releases = Releases { view: self.view, name, now: self.now };
             changes.extend(releases.keep(namespace, digest, tags.iter().flatten(), how)?);
@@ -61,10 +84,11 @@ impl Pass<'_> {
     /// Returns the lookups that start the cooldown of the running images that have a minimum and were never seen.
     pub(super) fn unseen(&self) -> Result<Vec<Due>, StateError> {
         let mut unseen = HashSet::new();
-        for ((name, _, tag), digests) in self.running.into_iter().flatten() {
+        for ((name, _, tag), workloads) in self.running.into_iter().flatten() {
+            let digests = workloads.started.iter().chain(&workloads.named);
             let releases = Releases { view: self.view, name, now: self.now };
             let references =
-                tag.iter().cloned().map(Reference::Tag).chain(digests.iter().copied().map(Reference::Digest));
+                tag.iter().cloned().map(Reference::Tag).chain(digests.copied().map(Reference::Digest));
             for reference in references {
                 let mut image = image_name(name, &reference);
                 image.tag.clone_from(tag);
@@ -79,34 +103,62 @@ impl Pass<'_> {
         Ok(Vec::from_iter(unseen))
     }
 
-    /// Returns the digests in use by repository and namespace, each with the tags that name it.
-    #[expect(clippy::type_complexity, reason = "it is used once")]
-    fn digests(&self) -> Result<HashMap<(&UpstreamName, &str, Digest), BTreeSet<Option<Tag>>>, StateError> {
-        let mut found: HashMap<_, BTreeSet<_>> = HashMap::new();
-        for ((name, namespace, tag), digests) in self.running.into_iter().flatten() {
-            let (releases, mut digests) =
-                (Releases { view: self.view, name, now: self.now }, digests.clone());
-            if let Some(tag) = tag {
-                let history = releases.history(tag)?.value;
-                // A runtime may report a platform's manifest instead of the tag's index.
-                for digest in digests.clone().into_iter().filter(|digest| history.find(*digest).is_none()) {
-                    let parents = with_parents(self.view, name.as_stored(), digest)?;
-                    digests.extend(parents.into_iter().find(|parent| history.find(*parent).is_some()));
-                }
-                // An idle workload, such as a CronJob, counts with the digest that it would get.
-                if digests.is_empty() {
-                    let own = releases.kept_by(namespace, tag)?.first().map(|(digest, _)| *digest);
-                    let cached = self.view.tag(name.as_stored(), tag)?.map(|row| row.digest);
-                    let known =
-                        if self.policy.mutate().tag_to_digest { own.or(cached) } else { cached.or(own) };
-                    digests.extend(known.or(history.current()));
-                }
+    /// Returns the tags that must be looked up before a minimum is enforced, each with the digests that run under it.
+    /// Without that, an idle workload has no digest, and a platform's manifest has no index.
+    pub(super) fn unresolved(&self) -> Result<HashMap<(UpstreamName, Tag), BTreeSet<Digest>>, StateError> {
+        let mut unresolved: HashMap<_, BTreeSet<Digest>> = HashMap::new();
+        for ((name, namespace, tag), workloads) in self.running.into_iter().flatten() {
+            let (releases, Some(tag)) = (Releases { view: self.view, name, now: self.now }, tag) else {
+                continue;
+            };
+            let (digests, history) =
+                (self.digests_of(releases, namespace, Some(tag), workloads)?, releases.history(tag)?.value);
+            if workloads.named.is_empty() && !digests.iter().any(|digest| history.find(*digest).is_some()) {
+                unresolved.entry((name.clone(), tag.clone())).or_default().extend(digests);
             }
-            for digest in digests {
-                found.entry((name, namespace.as_str(), digest)).or_default().insert(tag.clone());
+        }
+        Ok(unresolved)
+    }
+
+    /// Returns the digests in use by repository and namespace.
+    fn digests(&self) -> Result<HashMap<(&UpstreamName, &str, Digest), Usage>, StateError> {
+        let mut found: HashMap<_, Usage> = HashMap::new();
+        for ((name, namespace, tag), workloads) in self.running.into_iter().flatten() {
+            let releases = Releases { view: self.view, name, now: self.now };
+            for digest in self.digests_of(releases, namespace, tag.as_ref(), workloads)? {
+                let usage = found.entry((name, namespace.as_str(), digest)).or_default();
+                usage.tags.insert(tag.clone());
+                usage.has_started |= workloads.started.contains(&digest);
             }
         }
         Ok(found)
+    }
+
+    fn digests_of(
+        &self,
+        releases: Releases<'_>,
+        namespace: &str,
+        tag: Option<&Tag>,
+        workloads: &Workloads,
+    ) -> Result<BTreeSet<Digest>, StateError> {
+        let mut digests = &workloads.started | &workloads.named;
+        let Some(tag) = tag else { return Ok(digests) };
+        let (history, repo) = (releases.history(tag)?.value, releases.name.as_stored());
+        // An idle workload, such as a CronJob, counts with the digests that it last used, or else the tag's.
+        if digests.is_empty() {
+            digests.extend(&workloads.finished);
+            digests.extend(releases.kept_by(namespace, tag)?.first().map(|(digest, _)| *digest));
+        }
+        if digests.is_empty() {
+            digests.extend(self.view.tag(repo, tag)?.map(|row| row.digest).or(history.current()));
+        }
+        // A runtime may report a platform's manifest instead of the tag's index. The oldest such index is the most
+        // likely one, and a later one could add anything to that platform.
+        for digest in digests.clone().into_iter().filter(|digest| history.find(*digest).is_none()) {
+            let parents = with_parents(self.view, repo, digest)?;
+            digests.extend(history.digests.iter().rev().map(|it| it.digest).find(|it| parents.contains(it)));
+        }
+        Ok(digests)
     }
 
     fn change_of_unused(
@@ -121,6 +173,7 @@ impl Pass<'_> {
             Some(minimum) if kept.counts_under(minimum) => {
                 return Some(Kept { ran_under_ms: None, ..kept }.put(key, revision));
             }
+            Some(_) if is_listed && kept.was_listed => return Some(Kept::KIND.change(key, revision, None)),
             Some(_) if is_listed => LIST_LAG,
             Some(_) => KEEP,
             None if is_listed => KEEP,

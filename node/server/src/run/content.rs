@@ -220,6 +220,7 @@ pub(super) fn build(
         metadata: metadata.clone(),
         calls: calls.clone(),
         cooldowns: cooldowns.clone(),
+        cache: cache.clone(),
         list: list.clone(),
         resolver: RepositoryResolver::new(&config.server.hostnames, &registries.prefixes()),
         labels: Box::new(move |namespace| {

@@ -59,7 +59,11 @@ pub(super) fn start(
         });
     tasks.spawn(PolicyController(kubernetes.clone()).run(
         metadata.clone(),
-        ClusterPolicyStore { metadata: metadata.clone(), explainer: content.explainer.clone() },
+        ClusterPolicyStore {
+            metadata: metadata.clone(),
+            explainer: content.explainer.clone(),
+            releases: content.release_jobs.clone(),
+        },
         enforcement.subscribe(),
     ));
     tasks.spawn(

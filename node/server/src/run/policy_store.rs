@@ -5,12 +5,14 @@ use trow_admin::error::AdminError;
 use trow_admin::policy::{check_level, commit_policy};
 use trow_api_admission::Explainer;
 use trow_api_policy::image_policy::Policy;
+use trow_cache::cooldown::ReleaseJobs;
 use trow_kubernetes::{CommitError, PolicyStore};
 use trow_raft_consensus::Metadata;
 
 pub(super) struct ClusterPolicyStore {
     pub(super) metadata: Metadata,
     pub(super) explainer: Explainer,
+    pub(super) releases: ReleaseJobs,
 }
 
 #[async_trait]
@@ -24,7 +26,16 @@ impl PolicyStore for ClusterPolicyStore {
     ) -> Result<(u64, Vec<String>), CommitError> {
         check_level(&self.metadata, &text, policy)
             .map_err(|error| CommitError::Rejected(error.to_string()))?;
-        match commit_policy(&self.metadata, &self.explainer, actor, base, text, policy).await {
+        match commit_policy(
+            &self.metadata,
+            (&self.explainer, Some(&self.releases)),
+            actor,
+            base,
+            text,
+            policy,
+        )
+        .await
+        {
             Ok((applied, warnings)) => Ok((applied.index, warnings)),
             Err(error @ (AdminError::Unavailable(_) | AdminError::State(_) | AdminError::Conflict(_))) => {
                 Err(CommitError::Transient(error.to_string()))

@@ -15,7 +15,7 @@ use trow_raft_types::{
 };
 
 use super::model::{Rules, Upstream, Workload, parse_policy};
-use crate::cooldown::workloads::{Pass, Running};
+use crate::cooldown::workloads::{Pass, Running, Workloads};
 use crate::cooldown::{adopt, cleanup, schedule};
 
 pub fn digest(release: u32) -> Digest {
@@ -88,7 +88,7 @@ impl Bench {
     }
 
     pub fn convert(&mut self, now: u64) {
-        self.commit(now, adopt::legacy_ages(&self.view(), true, now).unwrap());
+        self.commit(now, adopt::legacy_ages(&self.view(), Some(&self.policy), now).unwrap());
         self.commit(now, vec![Converted {}.put("", 0)]);
     }
 
@@ -110,6 +110,22 @@ impl Bench {
         let seen = |tag: &Tag| self.view().tag(&repo, tag).unwrap().map_or(0, |row| row.revision);
         let tag = tagged.map(tag).map(|tag| (tag.clone(), seen(&tag)));
         self.apply(now, Command::PutCached { repo, manifest, tag });
+    }
+
+    /// Makes these the only workloads. They are in `prod`, and name the tag `a`.
+    pub fn list(&mut self, now: u64, workloads: Workloads) {
+        self.compare(now, &[((self.name.clone(), "prod".to_owned(), Some(tag("a"))), workloads)].into());
+    }
+
+    fn compare(&mut self, now: u64, running: &Running) {
+        let (view, running) = (self.view(), self.is_listed.then_some(running));
+        let mut changes = Pass { view: &view, policy: &self.policy, labels: &HashMap::new(), running, now }
+            .changes()
+            .unwrap();
+        if self.is_listed && WorkloadsListed::get(&view, "").unwrap().is_none() {
+            changes.push(WorkloadsListed {}.put("", 0));
+        }
+        self.commit(now, changes);
     }
 
     /// Asks the upstream, and records its response.
@@ -204,16 +220,10 @@ impl Rules for Bench {
             running
                 .entry((self.name.clone(), (*namespace).to_owned(), tagged.map(tag)))
                 .or_default()
+                .started
                 .insert(digest(*release));
         }
-        let (view, running) = (self.view(), self.is_listed.then_some(&running));
-        let mut changes = Pass { view: &view, policy: &self.policy, labels: &HashMap::new(), running, now }
-            .changes()
-            .unwrap();
-        if self.is_listed && WorkloadsListed::get(&view, "").unwrap().is_none() {
-            changes.push(WorkloadsListed {}.put("", 0));
-        }
-        self.commit(now, changes);
+        self.compare(now, &running);
         self.commit(now, cleanup::expired(&self.view(), now).unwrap());
     }
 
