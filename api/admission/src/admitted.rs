@@ -14,7 +14,9 @@ use trow_api_spec::UpstreamName;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
 use trow_raft_types::command::{RECORDS_LEVEL, SYSTEM};
-use trow_raft_types::{Digest, Tag, clock};
+use trow_raft_types::{Digest, Reference, Tag, clock};
+
+use crate::facts::FactSources;
 
 /// The maximum number of admissions that are being recorded.
 const PENDING_MAX: usize = 4096;
@@ -31,13 +33,21 @@ pub(super) struct AdmittedImage {
     /// The digest, unless the review did not need it.
     pub digest: Option<Digest>,
     pub how: Use,
+    /// Whether the policy has a minimum for it in some namespace.
+    pub has_minimum: bool,
 }
 
 impl AdmittedImage {
-    async fn record(&self, metadata: &Metadata, namespace: &str) -> Result<(), UpdateError> {
+    async fn record(&self, sources: &FactSources, namespace: &str) -> Result<(), UpdateError> {
+        let metadata = &sources.metadata;
         let (Some(tag), None) = (&self.tag, self.digest) else {
             return self.keep(metadata, namespace, self.digest).await;
         };
+        // A new label can enforce that minimum at any moment, after which a pull must confer nothing.
+        if self.has_minimum {
+            let pulled = sources.upstreams.manifest(&self.name, &Reference::Tag(tag.clone()), true).await;
+            return self.keep(metadata, namespace, pulled.ok().map(|pulled| pulled.digest)).await;
+        }
         let (policy, mut recorded) = (metadata.local().policy_revision()?, None);
         for _ in 0..FOLLOW.1 {
             let cached = metadata.local().tag(self.name.as_stored(), tag)?.map(|row| row.digest);
@@ -61,8 +71,12 @@ impl AdmittedImage {
     ) -> Result<(), UpdateError> {
         let Some(digest) = digest else { return Ok(()) };
         let plan = |view: &View| {
-            let change = Releases { view, name: &self.name, now: clock::now() }
-                .keep(namespace, digest, &self.tag, self.how)?;
+            let change = Releases { view, name: &self.name, now: clock::now() }.keep(
+                namespace,
+                digest,
+                self.tag.iter().map(|tag| (tag, 0)),
+                self.how,
+            )?;
             Ok::<_, UpdateError>(Update { changes: Vec::from_iter(change), audit: None, result: () })
         };
         // Most admissions change nothing, and need no quorum to find that out.
@@ -81,23 +95,23 @@ pub(super) struct AdmissionRecorder {
 
 impl AdmissionRecorder {
     /// Starts recording the images.
-    pub(super) fn record(&self, metadata: &Metadata, namespace: &str, images: Vec<AdmittedImage>) {
+    pub(super) fn record(&self, sources: &FactSources, namespace: &str, images: Vec<AdmittedImage>) {
         if namespace.len() > NAMESPACE_MAX
             || namespace.contains(' ')
-            || metadata.check_level(RECORDS_LEVEL).is_err()
+            || sources.metadata.check_level(RECORDS_LEVEL).is_err()
         {
             return;
         }
         for image in images {
-            // The admissions that wait for a pull must leave room for the others.
+            // The admissions that wait for a pull must not displace the others.
             let limit = if image.digest.is_some() { PENDING_MAX } else { PENDING_MAX / 2 };
             let (key, mut pending) = ((namespace.to_owned(), image), self.pending.lock());
             if pending.len() >= limit || !pending.insert(key.clone()) {
                 continue;
             }
-            let (pending, metadata) = (self.pending.clone(), metadata.clone());
+            let (pending, sources) = (self.pending.clone(), sources.clone());
             tokio::spawn(async move {
-                if let Err(error) = key.1.record(&metadata, &key.0).await {
+                if let Err(error) = key.1.record(&sources, &key.0).await {
                     tracing::debug!(repo = %key.1.name, namespace = key.0, %error, "failed to record admission");
                 }
                 pending.lock().remove(&key);

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use trow_api_oci::cooldown::{Consumer, Use};
+use trow_api_oci::cooldown::{Consumer, Tenant, Use};
 use trow_api_policy::image_policy::{
     DecidedBy, Decision, EffectivePolicy, Fact, Facts, Policy, RequiredFacts, Scope, Verdict,
 };
@@ -19,7 +19,7 @@ use trow_raft_types::Digest;
 
 use crate::admitted::AdmittedImage;
 use crate::current_policy::ActivePolicy;
-use crate::facts::{FactSources, Tenant, look_up};
+use crate::facts::{FactSources, look_up};
 use crate::image_names::{ImageNameResolver, ResolvedImage};
 use crate::images::PodImage;
 use crate::mutate::mutates;
@@ -84,7 +84,11 @@ impl ImageEvaluator {
             Err(invalid) => return policy.decide_invalid_reference(&invalid),
         };
         let (mut admitted, required) = decide_by_names(policy, &image);
-        let tenant = Tenant { namespace, enforced: policy.enforced_release_age(&image.name) };
+        let tenant = Tenant {
+            namespace,
+            tag: image.name.tag.as_ref(),
+            enforced: policy.enforced_release_age(&image.name),
+        };
         let pinned = if required.is_empty() { None } else { self.as_pinned(context, &image).await };
         let (target, mut age) = (pinned.as_ref().unwrap_or(&image), None);
         // All names refer to the same image, so names with equal requirements can share their facts.
@@ -114,7 +118,12 @@ impl ImageEvaluator {
                 .extend(self.sources.held_back_warnings(target, digest, tenant, minimum, deadline).await);
         }
         admitted.warnings.dedup();
-        context.admitted.lock().extend(self.admission(&image, age.map(|(digest, _)| digest), tenant));
+        context.admitted.lock().extend(self.admission(
+            &in_force.policy,
+            &image,
+            age.map(|(digest, _)| digest),
+            tenant,
+        ));
         with_written_name(admitted, &written)
     }
 
@@ -160,6 +169,7 @@ impl ImageEvaluator {
     /// Describes the admission of an upstream image. `checked` is the digest whose age was checked.
     fn admission(
         &self,
+        policy: &Policy,
         image: &ResolvedImage,
         checked: Option<Digest>,
         tenant: Tenant<'_>,
@@ -167,18 +177,25 @@ impl ImageEvaluator {
         let (Some(Repository::Upstream(name)), tag) = (&image.repository, image.name.tag.clone()) else {
             return None;
         };
-        let digest = checked.or(image.name.digest);
+        let (digest, has_minimum) =
+            (checked.or(image.name.digest), !policy.release_age_anywhere(&image.name).is_zero());
         if tenant.enforced.is_zero() {
-            return Some(AdmittedImage { name: name.clone(), tag, digest, how: Use::Unenforced });
+            return Some(AdmittedImage {
+                name: name.clone(),
+                tag,
+                digest,
+                how: Use::Unenforced,
+                has_minimum,
+            });
         }
         let digest = digest?;
         // One view must show both, or an approval that was just revoked would leave the digest allowed.
         let how = self.sources.releases(name, |it| {
-            let age = it.age(digest, Consumer::Namespace(tenant.namespace, tenant.enforced))?;
+            let age = it.age(digest, Consumer::Namespace(tenant))?;
             let after_revocation = it.inherited(digest)?.revoked_at;
             Ok(age.satisfies(tenant.enforced).then_some(Use::Enforced { after_revocation }))
         });
-        Some(AdmittedImage { name: name.clone(), tag, digest: Some(digest), how: how.ok()?? })
+        Some(AdmittedImage { name: name.clone(), tag, digest: Some(digest), how: how.ok()??, has_minimum })
     }
 
     /// Returns whether the image could be allowed, based on its names alone. If not, no lookup is needed.

@@ -11,6 +11,7 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use trow_api_oci::Blobs;
+use trow_api_oci::cooldown::Tenant;
 use trow_api_oci::migration::Migrations;
 use trow_api_oci::trust_roots;
 use trow_api_oci::upstreams::Upstreams;
@@ -26,7 +27,7 @@ use crate::evaluator::{
     IMAGE_CONCURRENCY, ImageEvaluator, ReviewContext, decide_by_names, describe_requirements,
     with_written_name,
 };
-use crate::facts::{FactSources, ImageFacts, Tenant};
+use crate::facts::{FactSources, ImageFacts};
 use crate::image_names::{ImageNameResolver, ResolvedImage};
 use crate::kept_images;
 use crate::mutate::mutates;
@@ -226,6 +227,7 @@ impl Explainer {
             let needs: Vec<_> = required.iter().map(|(_, needs)| needs).collect();
             let pinned = if needs.is_empty() { None } else { self.evaluator.as_pinned(context, image).await };
             let tenant = Tenant {
+                tag: image.name.tag.as_ref(),
                 namespace: context.namespace,
                 enforced: context.scope.enforced_release_age(&image.name),
             };

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 use trow_api_oci::Blobs;
+use trow_api_oci::cooldown::Tenant;
 use trow_api_oci::migration::{Migrations, tolerate};
 use trow_api_oci::upstreams::{PullError, Upstreams};
 use trow_api_policy::image_policy::{
@@ -23,7 +24,6 @@ use trow_raft_consensus::Metadata;
 use trow_raft_types::{Digest, Reference, RepoName, clock};
 
 pub use details::ImageFacts;
-pub(crate) use release_age::Tenant;
 
 use crate::current_policy::ActivePolicy;
 use crate::image_names::ResolvedImage;

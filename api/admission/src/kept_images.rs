@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use trow_api_oci::cooldown::{Consumer, Kept, Releases, WorkloadsListed, image_name};
+use trow_api_oci::cooldown::{Consumer, Kept, Releases, Tenant, WorkloadsListed, image_name};
 use trow_api_oci::records::Record as _;
 use trow_api_policy::duration::brief;
 use trow_api_policy::image_policy::{Fact, Policy};
@@ -67,7 +67,10 @@ fn in_namespaces(
         if minimum.is_zero() {
             continue;
         }
-        let (consumer, user) = (Consumer::Namespace(namespace, minimum), format!("namespace {namespace}"));
+        let (consumer, user) = (
+            Consumer::Namespace(Tenant { namespace, tag: image.tag.as_ref(), enforced: minimum }),
+            format!("namespace {namespace}"),
+        );
         let age = releases.age(digest, consumer)?;
         if age.confirmed < minimum && !age.is_approved {
             let list = if age.is_kept { &mut *kept } else { &mut *denied };

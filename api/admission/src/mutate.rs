@@ -80,6 +80,9 @@ async fn rewrite(
     if !judge.may_run(context, &resolved) {
         return None;
     }
+    // A node cannot fall back to the upstream if the mirror denies the tag, but it can pull the digest.
+    let pin =
+        pin || judge.sources.is_pull_in_cooldown(&resolved, &context.active.policy, context.deadline).await;
     // If the mirror does not have the image, rewriting would break a Pod that starts without it.
     let digest = match pin {
         true => {

@@ -127,11 +127,7 @@ impl Reviewer {
                 self.decide(review, active, &scope, until).await.map_err(PolicyError::State)?;
             if self.policy.is_still_current(&snapshot)? || attempts == ATTEMPTS_MAX {
                 if !review.request.is_dry_run() && decisions.iter().all(Decision::is_admitted) {
-                    self.admissions.record(
-                        &self.evaluator.sources.metadata,
-                        review.request.namespace(),
-                        admitted,
-                    );
+                    self.admissions.record(&self.evaluator.sources, review.request.namespace(), admitted);
                 }
                 return Ok(self.respond(review, active, &decisions));
             }

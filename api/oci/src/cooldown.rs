@@ -18,7 +18,7 @@ use std::time::Duration;
 use trow_api_spec::{ImageName, UpstreamName};
 use trow_raft_types::{Reference, RepoName};
 
-pub use ages::{Consumer, Releases};
+pub use ages::{Consumer, Releases, Tenant};
 pub use keep::Use;
 pub use observe::{DateLookup, Response};
 pub use records::{Approval, Kept, Release, Served, Sighting, TagHistory, WorkloadsListed};

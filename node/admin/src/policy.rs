@@ -51,7 +51,7 @@ pub struct ImagePolicy {
 impl ImagePolicy {
     /// Returns the warnings for a policy that is not being set.
     async fn preview(&self, policy: &Policy) -> Result<Vec<String>, AdminError> {
-        let doubt = OptionFuture::from(self.releases.as_ref().map(|it| it.before_preview(policy))).await;
+        let doubt = OptionFuture::from(self.releases.as_ref().map(|it| it.before_change(policy))).await;
         Ok(self.explainer.warnings(policy)?.into_iter().chain(doubt.flatten()).collect())
     }
 }

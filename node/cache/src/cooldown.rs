@@ -217,6 +217,7 @@ impl Cooldowns {
 
     /// Commits the changes that follow from a response.
     async fn record(&self, name: &UpstreamName, response: &Response) -> Result<(), RecordError> {
+        self.check_clock()?;
         for _ in 0..ATTEMPTS_MAX {
             let policy = self.policy()?.map_or_else(|| Arc::new(Policy::allow_all()), |(_, policy)| policy);
             let changes =
@@ -243,6 +244,8 @@ pub(crate) struct Hold {
 /// The reason why records were not changed.
 #[derive(Debug, thiserror::Error)]
 enum RecordError {
+    #[error("this node's clock differs from those of the other nodes")]
+    Clock,
     #[error(transparent)]
     State(#[from] StateError),
     #[error(transparent)]

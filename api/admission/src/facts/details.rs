@@ -1,9 +1,10 @@
 //! Looks up what helps a person to understand a decision: the image's age, and who signed it.
 
 use tokio::time::{Instant, timeout_at};
+use trow_api_oci::cooldown::Tenant;
 use trow_api_policy::image_policy::{Fact, Policy, ReleaseAge, RequiredFacts};
 
-use super::{FactSources, Tenant, look_up, name_too_long};
+use super::{FactSources, look_up, name_too_long};
 use crate::image_names::ResolvedImage;
 use crate::signature::KeylessSignature;
 

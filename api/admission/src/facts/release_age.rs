@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::{Instant, timeout};
-use trow_api_oci::cooldown::{Consumer, Releases, Resolved, millis};
+use tokio::time::{Instant, timeout, timeout_at};
+use trow_api_oci::cooldown::{Consumer, Releases, Resolved, Tenant, millis};
 use trow_api_oci::upstreams::PullError;
 use trow_api_policy::image_policy::{Policy, Presence, ReleaseAge, Scope};
 use trow_api_spec::image::imported;
@@ -24,19 +24,6 @@ const PULL_WAIT: Duration = Duration::from_millis(2500);
 const LOOKUP_WAIT: Duration = Duration::from_millis(750);
 /// The maximum number of digests that are skipped because they cannot be pulled.
 const SKIPPED_MAX: usize = 2;
-
-/// A namespace, with the minimum that it enforces for an image.
-#[derive(Clone, Copy)]
-pub(crate) struct Tenant<'a> {
-    pub namespace: &'a str,
-    pub enforced: Duration,
-}
-
-impl<'a> Tenant<'a> {
-    fn consumer(self) -> Consumer<'a> {
-        Consumer::Namespace(self.namespace, self.enforced)
-    }
-}
 
 impl FactSources {
     /// Reads the records of a repository.
@@ -62,13 +49,14 @@ impl FactSources {
             (Ok(Some(digest)), _) => digest,
             // The cache has lost the tag and the upstream fails, but the Kubernetes nodes may have the image.
             (failed, Some(tag)) => {
-                let chosen =
-                    self.releases(name, |it| it.resolve(tag, tenant.consumer(), minimum, &[]))?.chosen;
+                let chosen = self
+                    .releases(name, |it| it.resolve(tag, Consumer::Namespace(tenant), minimum, &[]))?
+                    .chosen;
                 return chosen.filter(|age| age.is_kept).map_or(failed.map(|_| None), |age| Ok(Some(age)));
             }
             (failed, None) => return failed.map(|_| None),
         };
-        let read = || self.releases(name, |it| it.explained(digest, tenant.consumer(), minimum));
+        let read = || self.releases(name, |it| it.explained(digest, Consumer::Namespace(tenant), minimum));
         let age = read()?;
         if age.satisfies(minimum) {
             return Ok(Some(age));
@@ -86,7 +74,8 @@ impl FactSources {
         if let (Presence::Removed { successor }, Some(tag), None) =
             (&mut age.presence, tag, image.name.digest)
         {
-            let held = self.releases(name, |it| it.resolve(tag, tenant.consumer(), minimum, &[]))?.held;
+            let held =
+                self.releases(name, |it| it.resolve(tag, Consumer::Namespace(tenant), minimum, &[]))?.held;
             let held = held
                 .filter(|held| held.presence == Presence::Current { replaced: 0 } || held.is_due(minimum));
             *successor = held.map(|held| (held.digest, held.remaining(minimum)));
@@ -123,8 +112,8 @@ impl FactSources {
         self.catch_up().await;
         results.into_iter().try_for_each(|result| result.map(drop)).map_err(|error| error.to_string())?;
         if !tags()?.is_empty() {
-            // This confirms nothing, but stores the inherited tags.
-            if self.releases(name, |it| Ok(it.release(age.digest)?.value.tags.is_empty()))? {
+            // This confirms nothing, but keeps the tags from being forgotten.
+            if self.releases(name, |it| it.needs_refresh(age.digest))? {
                 drop(self.upstreams.look_up(name, &by_digest, clock::now()).await);
             }
             return Ok(true);
@@ -153,7 +142,7 @@ impl FactSources {
         else {
             return self.pulled(image).await;
         };
-        let tenant = Tenant { namespace, enforced: scope.enforced_release_age(&image.name) };
+        let tenant = Tenant { namespace, tag: Some(tag), enforced: scope.enforced_release_age(&image.name) };
         let (minimum, reference) = (tenant.enforced, Reference::Tag(tag.clone()));
         let is_exempt = scope.possible().all(|section| section.release_age(&image.name).is_zero());
         let follows_pulls =
@@ -166,7 +155,7 @@ impl FactSources {
         let pulled =
             timeout(within(PULL_WAIT, deadline), self.upstreams.manifest(name, &reference, true)).await;
         let resolve = |skipped: &[Digest]| {
-            self.releases(name, |it| it.resolve(tag, tenant.consumer(), minimum, skipped))
+            self.releases(name, |it| it.resolve(tag, Consumer::Namespace(tenant), minimum, skipped))
         };
         let mut resolved = resolve(&[])?;
         let served = match &pulled {
@@ -206,6 +195,23 @@ impl FactSources {
         }
     }
 
+    /// Returns whether a minimum denies pulls of the image's tag.
+    pub(crate) async fn is_pull_in_cooldown(
+        &self,
+        image: &ResolvedImage,
+        policy: &Policy,
+        deadline: Instant,
+    ) -> bool {
+        let (Some(Repository::Upstream(name)), Some(tag), None) =
+            (&image.repository, &image.name.tag, image.name.digest)
+        else {
+            return false;
+        };
+        let pull = async { self.upstreams.manifest(name, &Reference::Tag(tag.clone()), true).await };
+        !policy.release_age_for_pulls(&image.name).is_zero()
+            && matches!(timeout_at(deadline, pull).await, Ok(Err(PullError::InCooldown { .. })))
+    }
+
     /// Returns whether the upstream says that it does not have an image, and the cache cannot serve it either.
     async fn is_lost(&self, name: &UpstreamName, digest: Digest, deadline: Instant) -> bool {
         let check = async {
@@ -226,7 +232,11 @@ impl FactSources {
             return None;
         };
         let current = |it: Releases<'_>| {
-            it.history(tag)?.value.current().map(|digest| it.age(digest, tenant.consumer())).transpose()
+            it.history(tag)?
+                .value
+                .current()
+                .map(|digest| it.age(digest, Consumer::Namespace(tenant)))
+                .transpose()
         };
         self.releases(name, current).ok().flatten().filter(|age| !age.satisfies(minimum))
     }

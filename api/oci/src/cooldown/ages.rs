@@ -32,8 +32,19 @@ pub enum Consumer<'a> {
     New,
     /// The pulls of this tag.
     Pulls(&'a Tag),
-    /// A Kubernetes namespace, with the minimum that it enforces.
-    Namespace(&'a str, Duration),
+    /// The Pods of a Kubernetes namespace.
+    Namespace(Tenant<'a>),
+}
+
+/// A namespace that names an image.
+#[derive(Clone, Copy, Debug)]
+pub struct Tenant<'a> {
+    /// The namespace.
+    pub namespace: &'a str,
+    /// The tag in the name.
+    pub tag: Option<&'a Tag>,
+    /// The minimum that the namespace enforces for that name.
+    pub enforced: Duration,
 }
 
 impl Releases<'_> {
@@ -126,9 +137,11 @@ impl Releases<'_> {
                     .map(|it| it.after_revocation)
                     .or(is_cached.then_some(0))
             }
-            Consumer::Namespace(namespace, enforced) => {
+            Consumer::Namespace(Tenant { namespace, tag, enforced }) => {
                 let kept = Kept::get(self.view, &Kept::key(self.repo(), namespace, digest))?;
-                kept.filter(|it| it.value.counts_under(enforced)).map(|it| it.value.after_revocation)
+                kept.map(|it| it.value)
+                    .filter(|it| it.counts_for(tag, enforced))
+                    .map(|it| it.after_revocation)
             }
         })
     }

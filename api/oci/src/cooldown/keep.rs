@@ -27,12 +27,13 @@ pub enum Use {
 }
 
 impl Releases<'_> {
-    /// Returns the change that records the use of a digest under `tags`, unless it is already recorded.
+    /// Returns the change that records the use of a digest, unless it is already recorded. Each of `tags` has the time by
+    /// which the digest is ordered if the tag's history lacks it, or 0.
     pub fn keep<'t>(
         &self,
         namespace: &str,
         digest: Digest,
-        tags: impl IntoIterator<Item = &'t Tag>,
+        tags: impl IntoIterator<Item = (&'t Tag, u64)>,
         how: Use,
     ) -> Result<Option<RecordChange>, StateError> {
         let key = Kept::key(self.repo(), namespace, digest);
@@ -52,13 +53,11 @@ impl Releases<'_> {
             }
         }
         new.was_listed |= matches!(how, Use::Found | Use::Running(_));
-        for tag in tags.into_iter().take(TAGS_MAX) {
+        for (tag, estimate) in tags.into_iter().take(TAGS_MAX) {
             let last = self.history(tag)?.value.find(digest).map(|it| it.last);
             if new.tags.len() < TAGS_MAX || new.tags.contains_key(tag) {
-                // A restored history lacks the later releases, and must not make a workload return to an earlier one.
-                let known =
-                    new.tags.entry(tag.clone()).or_insert(if how == Use::Found { self.now } else { 0 });
-                *known = last.unwrap_or(*known);
+                let known = new.tags.entry(tag.clone()).or_default();
+                *known = last.unwrap_or(if *known == 0 { estimate } else { *known });
             }
         }
         if revision != 0 && new == old && self.now < old.used.saturating_add(DAY) {

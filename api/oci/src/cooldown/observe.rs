@@ -16,6 +16,8 @@ const DIGESTS_MAX: usize = 32;
 /// How long a date is queried again although Docker Hub reports none. It does so for private repositories, but also by
 /// mistake.
 const MISSING_DATE_RETRIES: u64 = 3_600_000;
+/// How old the record of a denied digest may become before a request renews it.
+const REFRESH_AFTER: u64 = 7 * DAY;
 /// How much later than a newer response an older one can arrive.
 const OVERTAKING_MAX: u64 = 60_000;
 
@@ -58,7 +60,7 @@ impl Releases<'_> {
             Some(digest) if tag.is_some() || self.inherited(digest)?.tags.is_empty() => {
                 changes.extend(self.next_release(policy, digest, tag, response)?);
             }
-            Some(digest) => changes.extend(self.inherit_tags(digest)?),
+            Some(digest) => changes.extend(self.refresh(digest)?),
             None => {}
         }
         let Some(tag) = tag else { return Ok(changes) };
@@ -90,15 +92,24 @@ impl Releases<'_> {
         Ok(changes)
     }
 
-    /// Returns the change that stores the tags of a platform's index with the platform, so that they outlast the cache.
-    fn inherit_tags(&self, digest: Digest) -> Result<Option<RecordChange>, StateError> {
-        let Stored { revision, value: mut release } = self.release(digest)?;
-        if !release.tags.is_empty() {
+    /// Returns whether a digest that has tags must be looked up by digest, only to preserve its record.
+    pub fn needs_refresh(&self, digest: Digest) -> Result<bool, StateError> {
+        let release = self.release(digest)?.value;
+        Ok(release.tags.is_empty()
+            || self.now.saturating_sub(release.last.max(release.requested)) > REFRESH_AFTER)
+    }
+
+    /// Returns the change that keeps a digest's tags known, also after its index has left the cache.
+    fn refresh(&self, digest: Digest) -> Result<Option<RecordChange>, StateError> {
+        if !self.needs_refresh(digest)? {
             return Ok(None);
         }
-        let inherited = self.inherited(digest)?;
-        (release.first, release.tags) =
-            (inherited.first, inherited.tags.into_iter().take(TAGS_MAX).collect());
+        let (Stored { revision, value: mut release }, inherited) =
+            (self.release(digest)?, self.inherited(digest)?);
+        (release.first, release.requested) = (inherited.first, self.now);
+        if release.tags.is_empty() {
+            release.tags = inherited.tags.into_iter().take(TAGS_MAX).collect();
+        }
         Ok(Some(release.put(&self.digest_key(digest), revision)))
     }
 
@@ -179,7 +190,10 @@ impl Releases<'_> {
     ) -> Result<Option<RecordChange>, StateError> {
         let image = image_name(self.name, &Reference::Tag(tag.clone()));
         let cached = self.view.tag(self.repo(), tag)?.map(|row| row.digest);
-        if let Some(served) = self.served(cached, policy.release_age_for_pulls(&image))?
+        let minimum = policy.release_age_for_pulls(&image);
+        // Without a minimum, a pull would get the current digest even if the tag is not cached.
+        let pulled = cached.or(history.current().filter(|_| minimum.is_zero()));
+        if let Some(served) = self.served(pulled, minimum)?
             && history
                 .served
                 .is_none_or(|it| it.digest != served.digest || it.after_revocation < served.after_revocation)
@@ -204,7 +218,7 @@ impl Releases<'_> {
         Ok((!is_stored).then(|| history.put(&self.tag_key(tag), revision)))
     }
 
-    /// Returns the cached digest of a tag as what its pulls keep, unless it depends on an approval.
+    /// Returns the digest that pulls get as what they keep, unless it depends on an approval.
     fn served(&self, cached: Option<Digest>, minimum: Duration) -> Result<Option<Served>, StateError> {
         let Some(digest) = cached else { return Ok(None) };
         let (age, revoked_at) = (self.age(digest, Consumer::New)?, self.inherited(digest)?.revoked_at);

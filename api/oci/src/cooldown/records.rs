@@ -22,6 +22,8 @@ pub struct Release {
     pub tags: BTreeSet<Tag>,
     /// When an approval for it was last revoked, or 0. This ends the exceptions that were made for it until then.
     pub revoked_at: u64,
+    /// When a Pod last named it although its tags no longer had it. The record must not expire while that goes on.
+    pub requested: u64,
     /// Whether the lookup of its date has ended.
     pub has_final_date: bool,
     /// The reason why that lookup failed.
@@ -136,15 +138,25 @@ impl Kept {
         Some((UpstreamName::from_stored(&repo.parse().ok()?)?, namespace, digest.parse().ok()?))
     }
 
+    /// Like [`Self::counts_under`], for one name. A longer minimum for another tag is not a raised one.
+    pub fn counts_for(&self, tag: Option<&Tag>, enforced: Duration) -> bool {
+        let is_same_name = tag.map_or(self.tags.is_empty(), |tag| self.tags.contains_key(tag));
+        self.ran_under_ms.is_none() || (is_same_name && self.counts_under(enforced))
+    }
+
     /// Returns whether the record counts in a namespace that enforces this minimum, unless it is void.
     pub fn counts_under(&self, enforced: Duration) -> bool {
         self.ran_under_ms.is_none_or(|before| before < millis(enforced))
     }
 }
 
-/// Exists once this cluster has recorded all running workloads in [`Kept`] records. The key is empty.
+/// The last complete update of the [`Kept`] records from the list of workloads. The key is empty.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct WorkloadsListed {}
+#[serde(default)]
+pub struct WorkloadsListed {
+    /// The revision of the image policy at that time, or 0. A workload that the next list adds may have started under it.
+    pub policy: u64,
+}
 
 impl Record for WorkloadsListed {
     const KIND: RecordKind =

@@ -7,7 +7,7 @@ use trow_api_policy::image_policy::ReleaseAge;
 use trow_raft_state::StateError;
 use trow_raft_types::{Digest, Tag};
 
-use super::{Consumer, Kept, Releases};
+use super::{Consumer, Kept, Releases, Tenant};
 use crate::records::Record as _;
 
 /// The result of resolving a tag.
@@ -37,7 +37,7 @@ impl Releases<'_> {
             resolved.held = Some(age);
         }
         let mut candidates: Vec<Digest> = history.digests.iter().map(|it| it.digest).collect();
-        if let Consumer::Namespace(namespace, _) = consumer {
+        if let Consumer::Namespace(Tenant { namespace, .. }) = consumer {
             // The history is bounded, and lacks what ran before it began.
             let mut own = self.kept_by(namespace, tag)?;
             own.retain(|(digest, _)| history.find(*digest).is_none());

@@ -1,10 +1,12 @@
 //! A minimum release age stops no running workload, and lets tags advance.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 use chaos_tests::report::scenario;
 use chaos_tests::scan::Artifact;
 use chaos_tests::test_cluster::{LIMIT, WAIT_LIMIT};
-use chaos_tests::upstream::Upstream;
+use chaos_tests::upstream::{Effect, Kind, Rule, Upstream};
 use chaos_tests::wait::until;
 use serde_json::json;
 use trow_kubernetes::testing::FakeApi;
@@ -124,6 +126,75 @@ async fn the_leader_confirms_a_release_that_nobody_requests_and_the_status_repor
         hub.up().await?;
         until("the warning ends", WAIT_LIMIT, async || Ok(!is_reported().await?)).await?;
         ensure!(registry.pinned("shop", TAGGED).await? == pinned(&second));
+        registry.fixture.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_namespace_gets_its_own_digest_also_under_resolves_and_none_that_cannot_be_pulled() {
+    scenario("pinned releases", LIMIT, async {
+        let hub = Upstream::start().await?;
+        let registry = Registry::start(1, &settings(&hub)).await?;
+        let rules = "mode: warn\nminimumReleaseAge: 3d\nallow: [{image: '**', require: [resolves]}]\n\
+                     namespaces: [{match: [shop, other], mode: enforce}]";
+        registry.set_policy(&policy(rules)).await?;
+        let (old, new) = (release("old")?, release("new")?);
+        old.publish(&hub, "acme/app", "1")?;
+        registry
+            .fixture
+            .expect_exit(0, &format!("cooldown approve acme/app@{} --reason test", old.digest))
+            .await?;
+        registry.expect("shop", &registry.pinned("shop", TAGGED).await?, None).await?;
+        new.publish(&hub, "acme/app", "1")?;
+        until("pulls advance", WAIT_LIMIT, async || Ok(serves(&registry, "1", &new, false).await.is_ok()))
+            .await?;
+        ensure!(registry.pinned("shop", TAGGED).await? == pinned(&old));
+        registry.expect("shop", &pinned(&old), None).await?;
+        registry.fixture.expect_exit(0, &format!("policy test {TAGGED} --namespace shop")).await?;
+
+        hub.rule(Rule::new(Effect::Response(404)).path(old.digest.to_string()));
+        until("it is skipped", WAIT_LIMIT, async || {
+            Ok(registry.pinned("other", TAGGED).await? == pinned(&new))
+        })
+        .await?;
+        ensure!(registry.pinned("shop", TAGGED).await? == pinned(&old));
+        ensure!(registry.warnings("shop", &pinned(&old)).await?.contains("neither upstream nor cached"));
+        registry.fixture.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_policy_test_of_many_images_with_a_slow_upstream_starts_every_cooldown() {
+    scenario("many cooldowns", LIMIT, async {
+        let hub = Upstream::start().await?;
+        let registry = Registry::start(1, &hub.settings("ghcr.io")).await?;
+        registry.set_policy(&policy("minimumReleaseAge: 3d")).await?;
+        let repos: Vec<String> = (0..40).map(|number| format!("acme/app{number}")).collect();
+        repos.iter().try_for_each(|repo| release(repo)?.publish(&hub, repo, "1"))?;
+        hub.rule(Rule::new(Effect::Delayed(Duration::from_millis(700))).kind(Kind::Manifest));
+        let images: Vec<String> = repos.iter().map(|repo| format!("ghcr.io/{repo}:1")).collect();
+        let output = registry.fixture.expect_exit(1, &format!("policy test {}", images.join(" "))).await?;
+        ensure!(output.matches("; wait ").count() == images.len(), "{output}");
+        registry.fixture.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pod_that_is_sent_to_the_mirror_gets_a_digest_if_pulls_of_its_tag_are_denied() {
+    scenario("mirrored releases", LIMIT, async {
+        let hub = Upstream::start().await?;
+        let registry = Registry::start(1, &settings(&hub)).await?;
+        let rules = "minimumReleaseAge: 3d\nnamespaces: [{match: [dev], minimumReleaseAge: 0s}]";
+        registry.set_policy(&policy(rules).replace("tagToDigest: true", "mirror: trow.test")).await?;
+        let new = release("new")?;
+        new.publish(&hub, "acme/app", "1")?;
+        let image = registry.pinned("dev", TAGGED).await?;
+        ensure!(image == format!("trow.test/f/{}", pinned(&new)), "{image}");
+        registry.expect("dev", &image, None).await?;
+        registry.expect("shop", &registry.pinned("shop", TAGGED).await?, Some("minimumReleaseAge")).await?;
         registry.fixture.done()
     })
     .await;

@@ -61,7 +61,10 @@ pub(super) fn expired(view: &View, now: u64) -> Result<Vec<RecordChange>, StateE
     }
     changes.extend(removals(TagHistory::KIND, histories, now));
     for (key, Stored { revision, value }) in all::<Release>(view)? {
-        let (is_needed, used) = (needed.contains(&key) || is_cached(&key)?, value.last.max(value.revoked_at));
+        let (is_needed, used) = (
+            needed.contains(&key) || is_cached(&key)?,
+            value.last.max(value.revoked_at).max(value.requested),
+        );
         releases.push(Candidate { key, revision, is_needed, used });
     }
     changes.extend(removals(Release::KIND, releases, now));

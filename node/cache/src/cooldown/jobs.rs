@@ -13,11 +13,12 @@ use trow_api_oci::cooldown::legacy::Converted;
 use trow_api_oci::cooldown::{Kept, Release, TagHistory, WorkloadsListed};
 use trow_api_oci::records::Record as _;
 use trow_api_policy::image_policy::{Fact, Labels, Policy};
+use trow_api_spec::image::imported;
 use trow_api_spec::repository_resolver::RepositoryResolver;
 use trow_blobs::gc::in_use::ListNamedImages;
 use trow_cluster::call::PeerCalls;
 use trow_raft_consensus::{Job, Metadata, blocking};
-use trow_raft_state::StateError;
+use trow_raft_state::{PolicyKind, StateError};
 use trow_raft_types::command::{PRESENCE_LEVEL, SYSTEM, TRUST_LEVEL};
 use trow_raft_types::limits::RECORD_CHANGES_MAX;
 use trow_raft_types::{Command, Digest, Outcome, RecordChange, clock};
@@ -166,15 +167,21 @@ impl ReleaseJobs {
 
     /// Updates the [`Kept`] records. They are left as they are while the list is not current.
     async fn compare_workloads(&self) -> Result<(), RecordError> {
-        // The policy is read first, so that a workload from before a change is never taken for one from after it.
-        let (this, policy) = (self.clone(), self.policy()?);
+        let revision = self.parts.metadata.local().policy_revision()?.unwrap_or_default();
+        let last =
+            WorkloadsListed::get(&self.parts.metadata.local(), "")?.filter(|_| self.parts.list.is_some());
+        // What the list has added since the policy changed may have started before that.
+        let policy = match &last {
+            Some(last) if last.value.policy != revision => self.policy_at(last.value.policy)?,
+            _ => self.policy()?,
+        };
+        let this = self.clone();
         let running = blocking(move || this.running()).await?;
         if self.parts.list.is_some() && running.is_none() {
             return Ok(());
         }
         let labels = self.labels(&policy, running.as_ref()).await?;
         let (view, is_listed) = (self.parts.metadata.local(), running.is_some());
-        let is_first = is_listed && view.record(WorkloadsListed::KIND, "")?.is_none();
         let (changes, unseen) = blocking(move || {
             let pass = Pass {
                 view: &view,
@@ -188,7 +195,18 @@ impl ReleaseJobs {
         .await?;
         *self.unseen.lock() = unseen;
         self.commit(changes).await?;
-        self.commit(Vec::from_iter(is_first.then(|| WorkloadsListed {}.put("", 0)))).await
+        if !is_listed || last.as_ref().is_some_and(|last| last.value.policy == revision) {
+            return Ok(());
+        }
+        self.commit(vec![WorkloadsListed { policy: revision }.put("", last.map_or(0, |last| last.revision))])
+            .await
+    }
+
+    /// Returns an earlier revision of the policy. One that is no longer known has no minimum.
+    fn policy_at(&self, revision: u64) -> Result<Arc<Policy>, StateError> {
+        let row = self.parts.metadata.local().policy_at(PolicyKind::Policy, revision)?;
+        let policy = row.and_then(|row| Policy::parse(&String::from_utf8_lossy(&row.document)).ok());
+        Ok(Arc::new(policy.unwrap_or_else(Policy::allow_all)))
     }
 
     fn policy(&self) -> Result<Arc<Policy>, StateError> {
@@ -203,7 +221,13 @@ impl ReleaseJobs {
         let mut running = Running::new();
         for (image, used) in named.images {
             let (tag, pinned) = (image.tag.clone(), image.digest);
-            let Some((name, _)) = upstream_image(&self.parts.resolver, &addresses, image) else { continue };
+            let Some((name, reference)) = upstream_image(&self.parts.resolver, &addresses, image) else {
+                continue;
+            };
+            // An imported image has no cooldown, so its upstream need not be asked.
+            if imported::find(&self.parts.metadata.local(), &name, &reference)?.is_some() {
+                continue;
+            }
             let pin =
                 |reported: BTreeSet<Digest>| reported.into_iter().map(move |digest| pinned.unwrap_or(digest));
             for (namespace, reported) in used.running {
@@ -234,11 +258,12 @@ impl ReleaseJobs {
         }
         let mut namespaces: BTreeSet<String> =
             running.into_iter().flatten().map(|((_, it, _), _)| it.clone()).collect();
-        let view = self.parts.metadata.local();
+        let (view, is_listed) = (self.parts.metadata.local(), running.is_some());
         let read = move || {
             Kept::scan(&view, |key, stored| {
-                let namespace =
-                    stored.value.ran_under_ms.and(Kept::parse_key(key)).map(|(_, it, _)| it.to_owned());
+                let is_undecided =
+                    stored.value.ran_under_ms.is_some() && !(is_listed && stored.value.was_listed);
+                let namespace = Kept::parse_key(key).filter(|_| is_undecided).map(|(_, it, _)| it.to_owned());
                 namespaces.extend(namespace);
             })?;
             Ok::<_, StateError>(namespaces)
@@ -271,6 +296,9 @@ impl ReleaseJobs {
     /// Commits the changes in batches. If one is rejected, the others still apply, and the next pass repeats it.
     async fn commit(&self, changes: Vec<RecordChange>) -> Result<(), RecordError> {
         let mut result = Ok(());
+        if !changes.is_empty() {
+            self.parts.cooldowns.check_clock()?;
+        }
         for batch in changes.chunks(RECORD_CHANGES_MAX) {
             let command = Command::ChangeRecords { changes: batch.to_vec(), audit: None };
             if let Outcome::Rejected(rejection) = self.parts.metadata.propose(SYSTEM, command).await?.outcome

@@ -23,7 +23,7 @@ use super::jobs::PAUSE_FACTOR;
 const METRIC_INTERVAL: Duration = Duration::from_secs(2);
 /// A tag is reported once it has been held back for this many times its minimum.
 const STUCK_FACTOR: u32 = 3;
-/// A tag that the upstream has not returned for this long is not reported, because nobody requests it.
+/// A tag is not reported if it has expired from the cache, and the upstream has not returned it for this long.
 const UNUSED_AFTER: u64 = 30 * DAY;
 /// The maximum number of tags that the warning names.
 const NAMES_MAX: usize = 5;
@@ -145,7 +145,9 @@ fn is_stuck(
     tag: &Tag,
     history: &TagHistory,
 ) -> Result<bool, StateError> {
-    if history.digests.first().is_none_or(|head| releases.now.saturating_sub(head.last) > UNUSED_AFTER) {
+    let is_recent =
+        history.digests.first().is_some_and(|head| releases.now.saturating_sub(head.last) <= UNUSED_AFTER);
+    if !is_recent && releases.view.tag(releases.name.as_stored(), tag)?.is_none() {
         return Ok(false);
     }
     let image = image_name(releases.name, &Reference::Tag(tag.clone()));

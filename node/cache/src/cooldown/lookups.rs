@@ -10,6 +10,7 @@ use http::Method;
 use quick_cache::sync::Cache;
 use rand::seq::IteratorRandom as _;
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 use trow_api_oci::cooldown::{Response, millis};
 use trow_api_oci::upstreams::PullError;
 use trow_api_spec::UpstreamName;
@@ -18,8 +19,8 @@ use trow_cluster::call::{self, PeerCall, PeerCalls};
 use trow_cluster::peers::Peers;
 use trow_raft_types::{Digest, Reference, RepoName, clock};
 
-use super::Cooldowns;
 use super::dates::STATUS_AGE;
+use super::{Cooldowns, RecordError};
 use crate::cache::errors;
 use crate::cache::single_flight::SingleFlight;
 use crate::upstream::UpstreamError;
@@ -30,6 +31,9 @@ const RESULTS_MAX: usize = 8192;
 const FAILURE_TTL: Duration = Duration::from_secs(2);
 /// How long this node's own request may take before a peer is asked too.
 const PEER_DELAY: Duration = Duration::from_secs(2);
+/// The maximum age of a peer's status whose time is compared, and the difference that is tolerated, in milliseconds.
+const CLOCK_AGE: Duration = Duration::from_secs(10);
+const SKEW_MAX: u64 = 300_000;
 
 type Key = (RepoName, Reference);
 type Lookup = Result<Option<Digest>, PullError>;
@@ -60,6 +64,14 @@ impl Cooldowns {
     /// Returns the route that serves the other nodes.
     pub fn peer_router(&self) -> Router {
         call::route::<LookUp>(self.clone())
+    }
+
+    /// Fails if most nodes have another time. What this node recorded could then end a cooldown, or expire a record.
+    pub(super) fn check_clock(&self) -> Result<(), RecordError> {
+        let statuses =
+            self.lookups.peers.iter().flat_map(|(peers, _)| peers.fresh_statuses(CLOCK_AGE).into_values());
+        let times: Vec<u64> = statuses.filter_map(|status| status.health?.now_ms).collect();
+        if is_outvoted(clock::now(), &times) { Err(RecordError::Clock) } else { Ok(()) }
     }
 
     /// See [`trow_api_oci::upstreams::Upstreams::look_up`].
@@ -95,9 +107,10 @@ impl Cooldowns {
             let request = LookUp { repo: name.as_stored().clone(), reference: reference.clone().into() };
             calls.call(peer, request, self).await.ok()
         };
-        match tokio::time::timeout(PEER_DELAY, &mut own).await {
-            Ok(Err(error @ PullError::Egress { .. })) => through_peer.await.ok_or(error),
-            Ok(result) => result,
+        match timeout(PEER_DELAY, &mut own).await {
+            Ok(Ok(Some(digest))) => Ok(Some(digest)),
+            // Only this node may lack the credentials, or have a proxy in its way.
+            Ok(own) => timeout(PEER_DELAY, through_peer).await.ok().flatten().map_or(own, Ok),
             Err(_) => tokio::select! {
                 result = own => result,
                 Some(digest) = through_peer => Ok(digest),
@@ -126,6 +139,11 @@ impl Cooldowns {
     }
 }
 
+/// Returns whether more than half of the nodes, including this one, have a time that differs from `own`.
+fn is_outvoted(own: u64, others: &[u64]) -> bool {
+    2 * others.iter().filter(|other| other.abs_diff(own) > SKEW_MAX).count() > others.len() + 1
+}
+
 #[derive(Clone, Serialize, Deserialize)]
 struct LookUp {
     /// The stored name of the upstream repository.
@@ -144,5 +162,19 @@ impl PeerCall for LookUp {
     async fn handle(self, cooldowns: &Cooldowns) -> Result<Option<Digest>, String> {
         let name = UpstreamName::from_stored(&self.repo).ok_or("not an upstream repository")?;
         cooldowns.look_up_here(&name, &self.reference.into()).await.map_err(|error| error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_majority_with_another_time_stops_a_node_from_recording() {
+        let far = SKEW_MAX + 1;
+        for (others, expected) in [(&[][..], false), (&[far], false), (&[0, far], false), (&[far, far], true)]
+        {
+            assert_eq!(is_outvoted(0, others), expected, "{others:?}");
+        }
     }
 }

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use trow_api_oci::cooldown::{Consumer, Releases, TagHistory, image_name, millis, parse_key};
 use trow_api_oci::records::Record as _;
 use trow_api_policy::image_policy::{Policy, RELEASE_AGE_MAX};
-use trow_api_spec::UpstreamName;
+use trow_api_spec::{UpstreamName, image};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Reference};
 
 /// The shortest and the longest delay before a lookup is repeated.
 const RETRY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(3600));
-/// How many releases in a row the leader follows that only its own lookups have seen. A tag that is always rebuilt
-/// during its cooldown would otherwise be looked up forever.
+/// How many releases of an uncached tag the leader follows in a row if only its own lookups have seen them. An unused tag
+/// that is always rebuilt during its cooldown would otherwise be looked up forever.
 const FOLLOWED_MAX: u32 = 8;
 
 /// A lookup that can confirm a digest, or start its cooldown.
@@ -23,6 +23,8 @@ pub(super) struct Due {
     pub reference: Reference,
     /// The digest that the reference is expected to have, if it has been seen.
     pub digest: Option<Digest>,
+    /// Whether the tag is cached, and has therefore been used recently.
+    pub is_cached: bool,
 }
 
 /// Returns the tags whose latest digest has reached a minimum, and has not been returned since. Blocks.
@@ -39,7 +41,8 @@ pub(super) fn due(view: &View, policy: &Policy, now: u64) -> Result<Vec<Due>, St
     for ((name, reference), digest) in heads {
         let age = Releases { view, name: &name, now }.age(digest, Consumer::New)?;
         if policy.release_ages(&image_name(&name, &reference)).any(|minimum| age.is_due(minimum)) {
-            due.push(Due { name, reference, digest: Some(digest) });
+            let is_cached = image::resolve(view, name.as_stored(), &reference)?.is_some();
+            due.push(Due { name, reference, digest: Some(digest), is_cached });
         }
     }
     Ok(due)
@@ -64,7 +67,7 @@ impl Attempts {
             let known = before.remove(&lookup);
             if selected.len() < limit
                 && known.is_none_or(|(at, _)| at <= now)
-                && self.streak(&lookup) < FOLLOWED_MAX
+                && (lookup.is_cached || self.streak(&lookup) < FOLLOWED_MAX)
             {
                 let delay = known.map_or(RETRY.0, |(_, delay)| (delay * 2).min(RETRY.1));
                 self.next.insert(lookup.clone(), (now + delay, delay));
@@ -102,6 +105,7 @@ mod tests {
             name: image.name,
             reference: image.reference,
             digest: Some(Digest::sha256(&release.to_be_bytes())),
+            is_cached: false,
         }
     }
 
@@ -122,6 +126,7 @@ mod tests {
             attempts.note(lookup(release), lookup(release + 1).digest.unwrap());
         }
         assert_eq!(attempts.select(vec![lookup(FOLLOWED_MAX)], 9, now), []);
+        assert_eq!(attempts.select(vec![Due { is_cached: true, ..lookup(FOLLOWED_MAX) }], 9, now).len(), 1);
         assert_eq!(attempts.select(vec![lookup(99)], 9, now), [lookup(99)]);
     }
 }

@@ -194,3 +194,57 @@ fn an_old_digest_that_an_earlier_version_held_back_stays_admitted_but_is_not_ser
     assert_eq!(bench.admit(&mut upstream, "prod", Some("a"), Some(1), true), Some(1));
     assert_eq!(bench.pull(&mut upstream, "a"), None);
 }
+
+#[test]
+fn a_workload_does_not_return_to_the_cached_digest_from_one_that_its_node_pulled_directly() {
+    let (mut bench, mut upstream) = (Bench::new(true), Upstream::default());
+    upstream.publish("a", 1);
+    bench.pull(&mut upstream, "a");
+    bench.approve(&upstream, 1);
+    upstream.now += DAY;
+    bench.list(upstream.now, workloads(&[2], &[], &[]));
+    bench.set_policy(&upstream, POLICY);
+    upstream.publish("a", 3);
+    assert_eq!(bench.admit(&mut upstream, "prod", Some("a"), None, true), Some(2));
+}
+
+#[test]
+fn a_tag_without_a_minimum_does_not_waive_that_of_another_tag() {
+    let (mut bench, mut upstream) = (Bench::new(true), Upstream::default());
+    bench.set_policy(
+        &upstream,
+        "minimumReleaseAge: 3d\nallow: [{image: 'up.test/app:a', minimumReleaseAge: 0s}]",
+    );
+    ["a", "b"].into_iter().for_each(|tag| upstream.publish(tag, 1));
+    assert_eq!(bench.admit(&mut upstream, "prod", Some("a"), None, false), Some(1));
+    bench.list(upstream.now, workloads(&[1], &[1], &[]));
+    assert_eq!(bench.admit(&mut upstream, "prod", Some("b"), None, false), None);
+    assert_eq!(bench.admit(&mut upstream, "prod", None, Some(1), false), None);
+}
+
+#[test]
+fn the_first_list_after_a_restore_does_not_admit_a_template_whose_digest_is_denied() {
+    let (mut bench, mut upstream) = (Bench::of_earlier_version(), Upstream::default());
+    bench.convert(upstream.now);
+    bench.set_policy(&upstream, POLICY);
+    upstream.publish("a", 1);
+    assert_eq!(bench.admit(&mut upstream, "prod", Some("a"), Some(1), false), None);
+    bench.list(upstream.now, workloads(&[], &[1, 2], &[]));
+    assert_eq!(
+        [1, 2].map(|it| bench.admit(&mut upstream, "prod", Some("a"), Some(it), true)),
+        [None, Some(2)]
+    );
+}
+
+#[test]
+fn a_withdrawn_release_stays_denied_for_as_long_as_pods_name_it() {
+    let (mut bench, mut upstream) = (Bench::new(true), Upstream::default());
+    bench.set_policy(&upstream, POLICY);
+    upstream.publish("a", 1);
+    for month in 0..12 {
+        assert_eq!(bench.admit(&mut upstream, "prod", Some("a"), Some(1), false), None, "month {month}");
+        upstream.withdraw("a");
+        upstream.now += 30 * DAY;
+        bench.run_jobs(&mut upstream, &[]);
+    }
+}

@@ -3,7 +3,7 @@
 //! The records follow the workloads under any policy. They are therefore ready however the minimum changes, including
 //! by a new label on the namespace.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use trow_api_oci::cooldown::{Kept, Releases, Use, WorkloadsListed, image_name};
@@ -39,7 +39,8 @@ pub(super) struct Workloads {
 /// The use of a digest in a namespace.
 #[derive(Default)]
 struct Usage {
-    tags: BTreeSet<Option<Tag>>,
+    /// The tags that name it, each with whether it is taken for the latest digest that the namespace has under that tag.
+    tags: BTreeMap<Option<Tag>, bool>,
     has_started: bool,
 }
 
@@ -64,14 +65,18 @@ impl Pass<'_> {
             let key = Kept::key(name.as_stored(), namespace, digest);
             let is_recorded = self.view.record(Kept::KIND, &key)?.is_some();
             in_use.insert(key);
-            let how = match self.enforced(name, namespace, digest, tags.iter().map(Option::as_ref)) {
-                _ if is_first => Use::Found,
-                // Raising a minimum must not admit what the lower one denies.
-                Some(minimum) if minimum.is_zero() || has_started || is_recorded => Use::Running(minimum),
+            let releases = Releases { view: self.view, name, now: self.now };
+            // A digest that only a template names may be one that admission denies.
+            let is_trusted = has_started || is_recorded;
+            let how = match self.enforced(name, namespace, digest, tags.keys().map(Option::as_ref)) {
+                _ if is_first && (is_trusted || releases.release(digest)?.revision == 0) => Use::Found,
+                Some(minimum) if minimum.is_zero() || is_trusted => Use::Running(minimum),
                 _ => continue,
             };
-            let releases = Releases { view: self.view, name, now: self.now };
-            changes.extend(releases.keep(namespace, digest, tags.iter().flatten(), how)?);
+            let tags = tags
+                .iter()
+                .filter_map(|(tag, is_latest)| Some((tag.as_ref()?, if *is_latest { self.now } else { 0 })));
+            changes.extend(releases.keep(namespace, digest, tags, how)?);
         }
         Kept::scan(self.view, |key, stored| {
             changes.extend((!in_use.contains(key)).then(|| self.change_of_unused(key, stored)).flatten());
@@ -97,7 +102,12 @@ impl Pass<'_> {
                         Reference::Tag(tag) => releases.history(tag)?.value.digests.is_empty(),
                         Reference::Digest(digest) => releases.inherited(*digest)?.first.is_none(),
                     };
-                unseen.extend(is_unseen.then(|| Due { name: name.clone(), reference, digest: None }));
+                unseen.extend(is_unseen.then(|| Due {
+                    name: name.clone(),
+                    reference,
+                    digest: None,
+                    is_cached: false,
+                }));
             }
         }
         Ok(Vec::from_iter(unseen))
@@ -125,10 +135,17 @@ impl Pass<'_> {
         let mut found: HashMap<_, Usage> = HashMap::new();
         for ((name, namespace, tag), workloads) in self.running.into_iter().flatten() {
             let releases = Releases { view: self.view, name, now: self.now };
-            for digest in self.digests_of(releases, namespace, tag.as_ref(), workloads)? {
+            let digests = self.digests_of(releases, namespace, tag.as_ref(), workloads)?;
+            let history =
+                tag.as_ref().map(|tag| releases.history(tag)).transpose()?.unwrap_or_default().value;
+            // The history lacks what nodes pull directly, and after a restore the later releases. A workload must not
+            // return to an earlier one for that reason.
+            let is_latest = digests.iter().all(|digest| history.find(*digest).is_none());
+            for digest in digests {
                 let usage = found.entry((name, namespace.as_str(), digest)).or_default();
-                usage.tags.insert(tag.clone());
-                usage.has_started |= workloads.started.contains(&digest);
+                usage.tags.insert(tag.clone(), is_latest);
+                usage.has_started |=
+                    workloads.started.contains(&digest) || workloads.finished.contains(&digest);
             }
         }
         Ok(found)
@@ -169,16 +186,16 @@ impl Pass<'_> {
         let (name, namespace, digest) = Kept::parse_key(key)?;
         let (idle, is_listed) = (self.now.saturating_sub(kept.used), self.running.is_some());
         let tags = kept.tags.keys().map(Some).chain(kept.tags.is_empty().then_some(None));
-        let limit = match kept.ran_under_ms.and_then(|_| self.enforced(&name, namespace, digest, tags)) {
-            Some(minimum) if kept.counts_under(minimum) => {
+        let limit = match kept.ran_under_ms.map(|_| self.enforced(&name, namespace, digest, tags)) {
+            Some(_) if is_listed && kept.was_listed => return Some(Kept::KIND.change(key, revision, None)),
+            Some(Some(minimum)) if kept.counts_under(minimum) => {
                 return Some(Kept { ran_under_ms: None, ..kept }.put(key, revision));
             }
-            Some(_) if is_listed && kept.was_listed => return Some(Kept::KIND.change(key, revision, None)),
             Some(_) if is_listed => LIST_LAG,
-            Some(_) => KEEP,
             None if is_listed => KEEP,
+            Some(Some(_)) => KEEP,
             // Without the list, a workload that creates no Pod looks like one that was deleted.
-            None => return None,
+            Some(None) | None => return None,
         };
         (idle > limit).then(|| Kept::KIND.change(key, revision, None))
     }

@@ -55,7 +55,11 @@ impl ManifestFetcher {
             else {
                 return Ok(None);
             };
-            let why = self.cooldowns.age(name, tag, digest, minimum)?.explain(&name.to_string(), minimum);
+            let age = self.cooldowns.age(name, tag, digest, minimum)?;
+            let why = age.explain(&name.to_string(), minimum).map(|why| match age.age {
+                Some(_) => why,
+                None => format!("{digest} is new, and Trow failed to record that; check `trow cluster status`, and try again"),
+            });
             Ok(why.map(|why| {
                 format!("{name}:{tag} is denied by minimumReleaseAge {:?}: {why}", brief(minimum))
             }))

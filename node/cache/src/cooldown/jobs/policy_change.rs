@@ -26,13 +26,12 @@ const RESOLVE_WAIT: Duration = Duration::from_secs(4);
 /// The maximum number of indexes that are downloaded for that. Each uses the upstream's pull quota.
 const DOWNLOADS_MAX: usize = 32;
 const STALE_LIST: &str = "the list of workloads is not current, so the images that stay allowed under minimumReleaseAge \
-                          are not all listed; each namespace keeps what it runs when the list is current again";
+                          are not all listed; a new or raised minimum keeps what runs when the list is current again";
 
 /// The state of a change of the policy.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Stage {
-    Preview,
     Before,
     After,
 }
@@ -43,17 +42,12 @@ impl ReleaseJobs {
         call::route::<CatchUp>(self.clone())
     }
 
-    /// Records what runs, so that the warnings for a draft list it. Returns a warning if that is not known.
-    pub async fn before_preview(&self, policy: &Policy) -> Option<String> {
-        self.catch_up(policy, Stage::Preview).await
-    }
-
-    /// Like [`Self::before_preview`], for a policy that is about to be set.
+    /// Records what runs before `policy` is previewed or set. Returns a warning if that is not known.
     pub async fn before_change(&self, policy: &Policy) -> Option<String> {
         self.catch_up(policy, Stage::Before).await
     }
 
-    /// Records the cached tags under the new policy, before a purge can remove them.
+    /// Records what the new policy keeps, before a purge or the deletion of a Pod can remove it.
     pub async fn after_change(&self, policy: &Policy) {
         self.catch_up(policy, Stage::After).await;
     }
@@ -128,8 +122,9 @@ impl ReleaseJobs {
         let is_list_stale =
             stage != Stage::After && self.parts.list.is_some() && !self.resolve_workloads().await?;
         self.record().await?;
-        if is_list_stale && stage == Stage::Before {
-            self.forget_list().await?;
+        if stage == Stage::After {
+            // The first pass applies the previous policy.
+            self.compare_workloads().await?;
         }
         Ok(CaughtUp { index: self.parts.metadata.local().applied()?, is_list_stale })
     }

@@ -4,7 +4,9 @@ use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use trow_api_oci::cooldown::legacy::Converted;
-use trow_api_oci::cooldown::{Approval, Consumer, Releases, Response, Use, WorkloadsListed, image_name};
+use trow_api_oci::cooldown::{
+    Approval, Consumer, Releases, Response, Tenant, Use, WorkloadsListed, image_name,
+};
 use trow_api_oci::records::Record as _;
 use trow_api_policy::image_policy::{Labels, Policy};
 use trow_api_spec::UpstreamName;
@@ -32,6 +34,8 @@ pub struct Bench {
     name: UpstreamName,
     policy: Policy,
     is_listed: bool,
+    /// The last list of workloads.
+    running: Option<Running>,
     /// The release of each digest.
     releases: HashMap<Digest, u32>,
     _dir: tempfile::TempDir,
@@ -54,6 +58,7 @@ impl Bench {
             name: UpstreamName::from_stored(&"f/up.test/app".parse().unwrap()).unwrap(),
             policy: Policy::allow_all(),
             is_listed: true,
+            running: None,
             releases: (0..1000).map(|release| (digest(release), release)).collect(),
             _dir: dir,
         };
@@ -118,12 +123,13 @@ impl Bench {
     }
 
     fn compare(&mut self, now: u64, running: &Running) {
+        self.running = Some(running.clone());
         let (view, running) = (self.view(), self.is_listed.then_some(running));
         let mut changes = Pass { view: &view, policy: &self.policy, labels: &HashMap::new(), running, now }
             .changes()
             .unwrap();
         if self.is_listed && WorkloadsListed::get(&view, "").unwrap().is_none() {
-            changes.push(WorkloadsListed {}.put("", 0));
+            changes.push(WorkloadsListed::default().put("", 0));
         }
         self.commit(now, changes);
     }
@@ -155,6 +161,9 @@ impl Bench {
 impl Rules for Bench {
     fn set_policy(&mut self, upstream: &Upstream, policy: &str) {
         self.policy = parse_policy(policy);
+        if let Some(running) = self.running.take() {
+            self.compare(upstream.now, &running);
+        }
         if Converted::get(&self.view(), "").unwrap().is_some() {
             self.commit(
                 upstream.now,
@@ -181,9 +190,10 @@ impl Rules for Bench {
         is_dry_run: bool,
     ) -> Option<u32> {
         let (now, named) = (upstream.now, tagged.map(tag));
-        let image = image_name(&self.name, &Reference::Digest(digest(0)));
+        let image =
+            image_name(&self.name, &named.clone().map_or(Reference::Digest(digest(0)), Reference::Tag));
         let minimum = self.policy.in_namespace(namespace, &Labels::new()).enforced_release_age(&image);
-        let consumer = Consumer::Namespace(namespace, minimum);
+        let consumer = Consumer::Namespace(Tenant { namespace, tag: named.as_ref(), enforced: minimum });
         let release = match pinned {
             Some(release) => release,
             None => {
@@ -206,7 +216,8 @@ impl Rules for Bench {
         }
         let after_revocation = record(self).revoked_at;
         let how = if minimum.is_zero() { Use::Unenforced } else { Use::Enforced { after_revocation } };
-        let change = self.releases(now, |it| it.keep(namespace, digest(release), &named, how));
+        let change = self
+            .releases(now, |it| it.keep(namespace, digest(release), named.iter().map(|tag| (tag, 0)), how));
         self.commit(now, Vec::from_iter(change.filter(|_| !is_dry_run)));
         Some(release)
     }

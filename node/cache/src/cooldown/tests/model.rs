@@ -85,6 +85,10 @@ impl Upstream {
         self.tags.insert(tag.to_owned(), release);
     }
 
+    pub fn withdraw(&mut self, tag: &str) {
+        self.tags.remove(tag);
+    }
+
     pub fn by_tag(&mut self, tag: &str) -> Result<Option<u32>, ()> {
         let release = if self.is_down { return Err(()) } else { self.tags.get(tag).copied() };
         if let Some(release) = release {
@@ -164,6 +168,7 @@ impl<R: Rules> Model<R> {
 
     fn step(&mut self) {
         self.upstream.now += 61_000;
+        self.note_unenforced_tags(&self.policy.clone());
         let tag = *TAGS.choose(&mut self.random).unwrap();
         let namespace = *NAMESPACES.choose(&mut self.random).unwrap();
         let recent = self.releases.saturating_sub(self.random.random_range(0..3));
@@ -173,7 +178,7 @@ impl<R: Rules> Model<R> {
                 self.upstream.publish(tag, self.releases);
             }
             14..17 => self.upstream.publish(tag, recent),
-            17..21 => drop(self.upstream.tags.remove(tag)),
+            17..21 => self.upstream.withdraw(tag),
             21..26 => self.upstream.is_down = self.random.random_bool(0.4),
             26..28 => {
                 self.approved.insert(recent);
@@ -276,10 +281,18 @@ impl<R: Rules> Model<R> {
         self.served.retain(|_, it| *it != release);
     }
 
+    /// Without a minimum for pulls, a tag has the digest that the upstream last returned, even if it was not pulled.
+    fn note_unenforced_tags(&mut self, policy: &Policy) {
+        for tag in TAGS.into_iter().filter(|_| minimum(policy, "pulls") == 0) {
+            self.once_served.extend(self.upstream.last_of_tag.get(tag).map(|release| (tag, *release)));
+        }
+    }
+
     fn edit_policy(&mut self) {
         self.rules.run_jobs(&mut self.upstream, &self.running);
         let text = POLICIES.choose(&mut self.random).unwrap();
         let before = std::mem::replace(&mut self.policy, parse_policy(text));
+        self.note_unenforced_tags(&before);
         self.rules.set_policy(&self.upstream, text);
         for (namespace, _, release) in self.running.clone() {
             if minimum(&self.policy, namespace) > minimum(&before, namespace)
