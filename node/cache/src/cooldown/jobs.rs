@@ -124,15 +124,8 @@ impl ReleaseJobs {
     async fn record(&self) -> Result<(), RecordError> {
         let (mut adopted, metadata) = (self.adopted.lock().await, &self.parts.metadata);
         let policy = self.parts.cooldowns.policy()?;
-        // Until that level, a node of an earlier version may admit images without recording anything.
-        if metadata.check_level(PRESENCE_LEVEL).is_ok()
-            && metadata.local().record(Converted::KIND, "")?.is_none()
-        {
-            self.forget_list().await?;
-            let (view, policy) = (metadata.local(), policy.clone().map(|(_, policy)| policy));
-            self.adopt(blocking(move || adopt::legacy_ages(&view, policy.as_deref(), clock::now())).await?)
-                .await?;
-            self.commit(vec![Converted {}.put("", 0)]).await?;
+        if policy.is_some() {
+            self.convert().await?;
         }
         if self.parts.list.is_some() {
             self.compare_workloads().await?;
@@ -148,6 +141,24 @@ impl ReleaseJobs {
             *adopted = revision;
         }
         Ok(())
+    }
+
+    /// Converts the ages of earlier versions, once. Without a minimum, this waits until one is about to be set.
+    async fn convert(&self) -> Result<(), RecordError> {
+        let metadata = &self.parts.metadata;
+        // Until that level, a node of an earlier version may admit images without recording anything.
+        if metadata.check_level(PRESENCE_LEVEL).is_err()
+            || metadata.local().record(Converted::KIND, "")?.is_some()
+        {
+            return Ok(());
+        }
+        let (view, policy) = (metadata.local(), self.parts.cooldowns.policy()?.map(|(_, policy)| policy));
+        if policy.is_some() {
+            self.forget_list().await?;
+        }
+        self.adopt(blocking(move || adopt::legacy_ages(&view, policy.as_deref(), clock::now())).await?)
+            .await?;
+        self.commit(vec![Converted {}.put("", 0)]).await
     }
 
     /// Makes the namespaces keep everything in the next list of workloads.

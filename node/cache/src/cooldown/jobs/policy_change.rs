@@ -119,6 +119,9 @@ impl ReleaseJobs {
     }
 
     async fn update(&self, stage: Stage) -> Result<CaughtUp, RecordError> {
+        let turn = self.adopted.lock().await;
+        self.convert().await?;
+        drop(turn);
         let is_list_stale =
             stage != Stage::After && self.parts.list.is_some() && !self.resolve_workloads().await?;
         self.record().await?;
