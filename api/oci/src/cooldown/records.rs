@@ -22,7 +22,7 @@ pub struct Release {
     pub tags: BTreeSet<Tag>,
     /// When an approval for it was last revoked, or 0. This ends the exceptions that were made for it until then.
     pub revoked_at: u64,
-    /// When a Pod last named it although its tags no longer had it. The record must not expire while that goes on.
+    /// The time of the last request that did not update `last`. It delays the expiry of the record.
     pub requested: u64,
     /// Whether the lookup of its date has ended.
     pub has_final_date: bool,

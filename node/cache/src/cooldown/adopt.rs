@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use trow_api_oci::cooldown::legacy::{Cooldown, Withdrawal};
-use trow_api_oci::cooldown::{Release, Releases, image_name, millis, parse_key};
+use trow_api_oci::cooldown::{Approval, Release, Releases, image_name, millis, parse_key};
 use trow_api_oci::records::{Record as _, Stored};
 use trow_api_policy::image_policy::Policy;
 use trow_api_spec::UpstreamName;
@@ -71,6 +71,17 @@ pub(super) fn legacy_ages(
             history.push(digest, at);
             history.since = now;
             changes.push(history.put(&releases.tag_key(&tag), 0));
+        }
+    }
+    // It is unknown when an approved digest was last used, so its expiry counts from now.
+    let mut approved = Vec::new();
+    Approval::scan(view, |key, _| approved.extend(parse_key(key)))?;
+    for (name, reference) in approved {
+        let (releases, Reference::Digest(digest)) = (Releases { view, name: &name, now }, reference) else {
+            continue;
+        };
+        if let Stored { revision: 0, value } = releases.release(digest)? {
+            changes.push(Release { requested: now, ..value }.put(&releases.digest_key(digest), 0));
         }
     }
     if policy.is_some() {

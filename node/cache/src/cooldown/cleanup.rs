@@ -69,21 +69,24 @@ pub(super) fn expired(view: &View, now: u64) -> Result<Vec<RecordChange>, StateE
     }
     changes.extend(removals(Release::KIND, releases, now));
 
+    // Before the conversion, the use and the age of an approved digest are not recorded yet.
+    if view.record(Converted::KIND, "")?.is_none() {
+        return Ok(changes);
+    }
     for (key, Stored { revision, value }) in all::<Approval>(view)? {
         let Some((name, Reference::Digest(digest))) = parse_key(&key) else { continue };
         let age = Releases { view, name: &name, now }.age(digest, Consumer::New)?;
-        let is_unused = age.age.is_none() && !needed.contains(&key) && now.saturating_sub(value.at) > KEEP;
-        // Before the conversion, an age is not recorded yet.
-        let is_confirmed = age.confirmed >= RELEASE_AGE_MAX && view.record(Converted::KIND, "")?.is_some();
+        let is_known =
+            age.age.is_some() || needed.contains(&key) || view.record(Release::KIND, &key)?.is_some();
+        let is_unused = !is_known && now.saturating_sub(value.at) > KEEP;
+        let is_confirmed = age.confirmed >= RELEASE_AGE_MAX;
         changes.extend((is_unused || is_confirmed).then(|| Approval::KIND.change(&key, revision, None)));
     }
-    if view.record(Converted::KIND, "")?.is_some() {
-        for kind in [Cooldown::KIND, Withdrawal::KIND, ReleaseDate::KIND] {
-            view.scan_records(kind, "", &mut |key, row| {
-                changes.push(kind.change(key, row.revision, None));
-                Ok(())
-            })?;
-        }
+    for kind in [Cooldown::KIND, Withdrawal::KIND, ReleaseDate::KIND] {
+        view.scan_records(kind, "", &mut |key, row| {
+            changes.push(kind.change(key, row.revision, None));
+            Ok(())
+        })?;
     }
     Ok(changes)
 }

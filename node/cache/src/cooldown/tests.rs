@@ -248,3 +248,16 @@ fn a_withdrawn_release_stays_denied_for_as_long_as_pods_name_it() {
         bench.run_jobs(&mut upstream, &[]);
     }
 }
+
+#[test]
+fn an_old_approval_of_an_uncached_digest_outlasts_the_upgrade() {
+    let (mut bench, mut upstream) = (Bench::of_earlier_version(), Upstream::default());
+    bench.approve(&upstream, 1);
+    (upstream.now, upstream.is_down) = (upstream.now + 200 * DAY, true);
+    bench.set_policy(&upstream, POLICY);
+    bench.run_jobs(&mut upstream, &[]);
+    bench.convert(upstream.now);
+    upstream.now += 90 * DAY;
+    (0..2).for_each(|_| bench.run_jobs(&mut upstream, &[]));
+    assert_eq!(bench.admit(&mut upstream, "prod", None, Some(1), true), Some(1));
+}
