@@ -43,16 +43,18 @@ impl AdmittedImage {
         let (Some(tag), None) = (&self.tag, self.digest) else {
             return self.keep(metadata, namespace, self.digest).await;
         };
-        // A new label can enforce that minimum at any moment, after which a pull must confer nothing.
-        if self.has_minimum {
-            let pulled = sources.upstreams.manifest(&self.name, &Reference::Tag(tag.clone()), true).await;
-            return self.keep(metadata, namespace, pulled.ok().map(|pulled| pulled.digest)).await;
-        }
         let (policy, mut recorded) = (metadata.local().policy_revision()?, None);
+        // A new label can enforce that minimum at any moment, so only the first digest counts.
+        if self.has_minimum
+            && let Ok(pulled) =
+                sources.upstreams.manifest(&self.name, &Reference::Tag(tag.clone()), true).await
+        {
+            return self.keep(metadata, namespace, Some(pulled.digest)).await;
+        }
         for _ in 0..FOLLOW.1 {
             let cached = metadata.local().tag(self.name.as_stored(), tag)?.map(|row| row.digest);
             // Under a new minimum, a pull must confer nothing.
-            if metadata.local().policy_revision()? != policy {
+            if metadata.local().policy_revision()? != policy || (self.has_minimum && recorded.is_some()) {
                 break;
             }
             if std::mem::replace(&mut recorded, cached) != cached {
@@ -74,7 +76,7 @@ impl AdmittedImage {
             let change = Releases { view, name: &self.name, now: clock::now() }.keep(
                 namespace,
                 digest,
-                self.tag.iter().map(|tag| (tag, 0)),
+                &[(self.tag.as_ref(), 0)],
                 self.how,
             )?;
             Ok::<_, UpdateError>(Update { changes: Vec::from_iter(change), audit: None, result: () })

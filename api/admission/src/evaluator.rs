@@ -22,7 +22,7 @@ use crate::current_policy::ActivePolicy;
 use crate::facts::{FactSources, look_up};
 use crate::image_names::{ImageNameResolver, ResolvedImage};
 use crate::images::PodImage;
-use crate::mutate::mutates;
+use crate::mutate::{has_minimum, mirror_pins, mutates};
 use crate::signature::Purpose;
 
 /// Maximum number of images per review whose facts are looked up concurrently.
@@ -144,10 +144,9 @@ impl ImageEvaluator {
     /// Returns the digest that mutation adds to the image's tag, if a minimum release age affects it.
     async fn digest_by_age(&self, context: ReviewContext<'_>, image: &ResolvedImage) -> Option<Digest> {
         let policy = &context.active.policy;
-        let applies = policy.mutate().tag_to_digest
-            && matches!(image.repository, Some(Repository::Upstream(_)))
-            && !policy.release_age_anywhere(&image.name).is_zero()
-            && context.scope.possible().any(|section| mutates(section, image));
+        let applies = has_minimum(context, image)
+            && context.scope.possible().any(|section| mutates(section, image))
+            && (policy.mutate().tag_to_digest || mirror_pins(self, context, image).await);
         let digest =
             self.sources.pinned_digest(image, policy, (context.namespace, context.scope), context.deadline);
         if let Fact::Known(digest) = look_up(applies, context.deadline, digest).await { digest } else { None }

@@ -69,7 +69,8 @@ async fn rewrite(
     let pin = mutate.tag_to_digest && written.digest.is_none() && (is_mutated || must_pin());
     let mirror = mutate.mirror.as_ref().filter(|_| is_mutated);
     let moved = mirror.and_then(|mirror| mirrored_name(mirror, &written, &resolved));
-    if !pin && moved.is_none() {
+    let may_pin = mirror.is_some() && written.digest.is_none() && has_minimum(context, &resolved);
+    if !pin && !may_pin && moved.is_none() {
         return None;
     }
     if let Some(running) =
@@ -80,9 +81,7 @@ async fn rewrite(
     if !judge.may_run(context, &resolved) {
         return None;
     }
-    // A node cannot fall back to the upstream if the mirror denies the tag, but it can pull the digest.
-    let pin =
-        pin || judge.sources.is_pull_in_cooldown(&resolved, &context.active.policy, context.deadline).await;
+    let pin = pin || (may_pin && mirror_pins(judge, context, &resolved).await);
     // If the mirror does not have the image, rewriting would break a Pod that starts without it.
     let digest = match pin {
         true => {
@@ -102,6 +101,25 @@ async fn rewrite(
         image.digest = Some(digest);
     }
     Some(image.to_string())
+}
+
+/// Returns whether the image is from an upstream registry, and has a minimum release age in some namespace.
+pub(crate) fn has_minimum(context: ReviewContext<'_>, image: &ResolvedImage) -> bool {
+    matches!(image.repository, Some(Repository::Upstream(_)))
+        && !context.active.policy.release_age_anywhere(&image.name).is_zero()
+}
+
+/// Returns whether `mutate.mirror` adds a digest without `tagToDigest`. A node cannot fall back to the upstream if the
+/// mirror denies the tag, but it can pull the digest.
+pub(crate) async fn mirror_pins(
+    judge: &ImageEvaluator,
+    context: ReviewContext<'_>,
+    image: &ResolvedImage,
+) -> bool {
+    let (policy, tenant) = (&context.active.policy, (context.namespace, context.scope));
+    policy.mutate().mirror.is_some()
+        && context.scope.possible().all(|section| mutates(section, image))
+        && judge.sources.is_tag_unusable(image, policy, tenant, context.deadline).await
 }
 
 /// Returns whether `mutate` applies to the image. A rule for any name of a pushed image can switch it off.

@@ -106,7 +106,7 @@ async fn change(
         let releases = Releases { view, name: &image.name, now: clock::now() };
         let revocation = approval.is_none().then(|| releases.revoke(digest)).transpose()?;
         Ok(Update {
-            changes: [change].into_iter().chain(revocation).collect(),
+            changes: [change].into_iter().chain(revocation.unwrap_or_default()).collect(),
             audit: Some(audit),
             result: releases.inherited(digest)?.first.is_some(),
         })

@@ -181,6 +181,14 @@ impl Cooldowns {
         Ok((!age.satisfies(minimum)).then(|| Hold { is_due: age.is_due(minimum) }))
     }
 
+    /// See [`Releases::is_rollback`].
+    pub(crate) fn is_rollback(&self, name: &UpstreamName, response: &Response) -> Result<bool, StateError> {
+        let (Reference::Tag(tag), Some(digest)) = (&response.reference, response.digest) else {
+            return Ok(false);
+        };
+        Releases { view: &self.state.view()?, name, now: clock::now() }.is_rollback(tag, digest)
+    }
+
     /// Records a response for a pull, and waits only briefly for that. If it fails, the next refresh tries again.
     pub(crate) async fn observe_briefly(
         &self,

@@ -89,6 +89,7 @@ impl WorkloadWatch {
                     let Some(image) = &container.image else { continue };
                     let used = named.images.entry(image.clone()).or_default();
                     used.digests.extend(container.runs);
+                    used.own_digests.extend(container.runs.filter(|_| !container.runs_elsewhere));
                     if may_start {
                         used.running.entry(namespace.clone()).or_default().extend(container.runs);
                     } else if let Some(digest) = container.runs {

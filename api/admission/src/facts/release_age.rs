@@ -179,6 +179,19 @@ impl FactSources {
             );
             resolved = resolve(&[])?;
         }
+        if let Some(index) = self.possible_index(name, tag, &resolved) {
+            let download = async {
+                if self.upstreams.manifest(name, &Reference::Digest(index), false).await.is_ok() {
+                    // The cache records the manifest in the background.
+                    let is_cached = || {
+                        self.metadata.local().manifest(name.as_stored(), &index).is_ok_and(|it| it.is_some())
+                    };
+                    drop(self.metadata.applied().wait_for(|_| is_cached()).await);
+                }
+            };
+            drop(timeout(within(PULL_WAIT, deadline), download).await);
+            resolved = resolve(&[])?;
+        }
         let (held, mut skipped) = (resolved.held.as_ref().map(|held| held.digest), Vec::new());
         let is_deleted = matches!(pulled, Ok(Err(PullError::NotFound)));
         while let Some(chosen) = resolved.chosen.filter(|chosen| chosen.is_kept || !is_deleted) {
@@ -195,11 +208,12 @@ impl FactSources {
         }
     }
 
-    /// Returns whether a minimum denies pulls of the image's tag.
-    pub(crate) async fn is_pull_in_cooldown(
+    /// Returns whether a pull of the image's tag is denied by a minimum, or gets a digest that the namespace may not use.
+    pub(crate) async fn is_tag_unusable(
         &self,
         image: &ResolvedImage,
         policy: &Policy,
+        (namespace, scope): (&str, &Scope<'_>),
         deadline: Instant,
     ) -> bool {
         let (Some(Repository::Upstream(name)), Some(tag), None) =
@@ -207,9 +221,24 @@ impl FactSources {
         else {
             return false;
         };
-        let pull = async { self.upstreams.manifest(name, &Reference::Tag(tag.clone()), true).await };
-        !policy.release_age_for_pulls(&image.name).is_zero()
-            && matches!(timeout_at(deadline, pull).await, Ok(Err(PullError::InCooldown { .. })))
+        let tenant = Tenant { namespace, tag: Some(tag), enforced: scope.enforced_release_age(&image.name) };
+        if tenant.enforced.is_zero() && policy.release_age_for_pulls(&image.name).is_zero() {
+            return false;
+        }
+        match timeout_at(deadline, self.upstreams.manifest(name, &Reference::Tag(tag.clone()), true)).await {
+            Ok(Ok(pulled)) => self
+                .releases(name, |it| it.age(pulled.digest, Consumer::Namespace(tenant)))
+                .is_ok_and(|age| !age.satisfies(tenant.enforced)),
+            result => matches!(result, Ok(Err(PullError::InCooldown { .. }))),
+        }
+    }
+
+    /// Returns the tag's first recorded digest if it is not cached, and may be the index of the chosen one.
+    fn possible_index(&self, name: &UpstreamName, tag: &Tag, resolved: &Resolved) -> Option<Digest> {
+        let chosen = resolved.chosen.as_ref()?.digest;
+        let history = self.releases(name, |it| it.history(tag)).ok()?.value;
+        let first = history.digests.last().filter(|_| history.find(chosen).is_none())?.digest;
+        self.metadata.local().manifest(name.as_stored(), &first).ok()?.is_none().then_some(first)
     }
 
     /// Returns whether the upstream says that it does not have an image, and the cache cannot serve it either.

@@ -112,6 +112,7 @@ impl Releases<'_> {
             is_approved |= self.view.record(Approval::KIND, &self.digest_key(manifest))?.is_some();
             is_kept |= self.kept_after(manifest, consumer)?.is_some_and(|after| after >= release.revoked_at);
         }
+        is_kept = is_kept || self.is_index_of_kept(digest, &release, consumer)?;
         let age_at = |at: u64| release.first.map(|first| Duration::from_millis(at.saturating_sub(first)));
         Ok(ReleaseAge {
             digest,
@@ -122,6 +123,32 @@ impl Releases<'_> {
             presence: Presence::Current { replaced: 0 },
             date_error: release.date_error,
         })
+    }
+
+    /// Returns whether a namespace keeps an index because its runtime reports the platforms' manifests. The index must list
+    /// all of them, and be the tag's first recorded one, because a later one could add anything to them.
+    fn is_index_of_kept(
+        &self,
+        index: Digest,
+        release: &Release,
+        consumer: Consumer<'_>,
+    ) -> Result<bool, StateError> {
+        let Consumer::Namespace(Tenant { namespace, tag: Some(tag), .. }) = consumer else {
+            return Ok(false);
+        };
+        let children = self.view.manifest(self.repo(), &index)?.map(|row| row.children).unwrap_or_default();
+        let history = TagHistory::get(self.view, &self.tag_key(tag))?.unwrap_or_default().value;
+        if children.is_empty() || history.find(index).is_none() || release.first > Some(history.since) {
+            return Ok(false);
+        }
+        let own = self.unseen_under(namespace, tag, &history)?;
+        for (digest, _) in &own {
+            let after = self.kept_after(*digest, consumer)?;
+            if !children.contains(digest) || after < Some(self.inherited(*digest)?.revoked_at) {
+                return Ok(false);
+            }
+        }
+        Ok(!own.is_empty())
     }
 
     /// If the consumer has used the digest, returns the last revocation that was known then.

@@ -92,6 +92,15 @@ impl Releases<'_> {
         Ok(changes)
     }
 
+    /// Returns the change that makes pulls keep `digest`, if it is the current one of a tag that nobody has pulled.
+    pub fn serve_unpulled(&self, tag: &Tag, digest: Digest) -> Result<Option<RecordChange>, StateError> {
+        let Stored { revision, value: history } = self.history(tag)?;
+        let is_unpulled = history.served.is_none() && self.view.tag(self.repo(), tag)?.is_none();
+        let served =
+            self.served(history.current().filter(|it| is_unpulled && *it == digest), Duration::ZERO)?;
+        Ok(served.is_some().then(|| TagHistory { served, ..history }.put(&self.tag_key(tag), revision)))
+    }
+
     /// Returns whether a digest that has tags must be looked up by digest, only to preserve its record.
     pub fn needs_refresh(&self, digest: Digest) -> Result<bool, StateError> {
         let release = self.release(digest)?.value;
@@ -104,13 +113,25 @@ impl Releases<'_> {
         if !self.needs_refresh(digest)? {
             return Ok(None);
         }
-        let (Stored { revision, value: mut release }, inherited) =
-            (self.release(digest)?, self.inherited(digest)?);
-        (release.first, release.requested) = (inherited.first, self.now);
-        if release.tags.is_empty() {
-            release.tags = inherited.tags.into_iter().take(TAGS_MAX).collect();
+        let Stored { revision, value } = self.with_inheritance(digest)?;
+        Ok(Some(Release { requested: self.now, ..value }.put(&self.digest_key(digest), revision)))
+    }
+
+    /// Returns a digest's record with the start of its age and its tags from the cached indexes that list it.
+    pub(super) fn with_inheritance(&self, digest: Digest) -> Result<Stored<Release>, StateError> {
+        let (mut stored, inherited) = (self.release(digest)?, self.inherited(digest)?);
+        stored.value.first = inherited.first;
+        if stored.value.tags.is_empty() {
+            stored.value.tags = inherited.tags.into_iter().take(TAGS_MAX).collect();
         }
-        Ok(Some(release.put(&self.digest_key(digest), revision)))
+        Ok(stored)
+    }
+
+    /// Returns whether a tag has returned to an earlier digest of its record. That must be recorded even without a
+    /// minimum, or a later one would resolve the tag to the release that was rolled back.
+    pub fn is_rollback(&self, tag: &Tag, digest: Digest) -> Result<bool, StateError> {
+        let history = TagHistory::get(self.view, &self.tag_key(tag))?.unwrap_or_default().value;
+        Ok(history.find(digest).is_some() && history.current() != Some(digest))
     }
 
     fn next_release(
@@ -191,9 +212,7 @@ impl Releases<'_> {
         let image = image_name(self.name, &Reference::Tag(tag.clone()));
         let cached = self.view.tag(self.repo(), tag)?.map(|row| row.digest);
         let minimum = policy.release_age_for_pulls(&image);
-        // Without a minimum, a pull would get the current digest even if the tag is not cached.
-        let pulled = cached.or(history.current().filter(|_| minimum.is_zero()));
-        if let Some(served) = self.served(pulled, minimum)?
+        if let Some(served) = self.served(cached, minimum)?
             && history
                 .served
                 .is_none_or(|it| it.digest != served.digest || it.after_revocation < served.after_revocation)

@@ -111,6 +111,10 @@ pub struct Kept {
     pub after_revocation: u64,
     /// The tags by which the namespace named it, each with its [`Sighting::last`] or an estimate of that.
     pub tags: BTreeMap<Tag, u64>,
+    /// Whether the namespace has also named it without a tag.
+    pub has_untagged_name: bool,
+    /// Whether it is only what the tag of an idle workload had. It is then replaced when the tag moves, until it counts.
+    pub is_guess: bool,
     /// Whether the list of workloads has had it.
     pub was_listed: bool,
     /// When it was last admitted or seen running, to within a day.
@@ -140,8 +144,13 @@ impl Kept {
 
     /// Like [`Self::counts_under`], for one name. A longer minimum for another tag is not a raised one.
     pub fn counts_for(&self, tag: Option<&Tag>, enforced: Duration) -> bool {
-        let is_same_name = tag.map_or(self.tags.is_empty(), |tag| self.tags.contains_key(tag));
-        self.ran_under_ms.is_none() || (is_same_name && self.counts_under(enforced))
+        self.covers(tag) && self.counts_under(enforced)
+    }
+
+    /// Returns whether the record applies to a name with this tag, or without one.
+    pub fn covers(&self, tag: Option<&Tag>) -> bool {
+        let is_untagged = self.has_untagged_name || self.tags.is_empty();
+        self.ran_under_ms.is_none() || tag.map_or(is_untagged, |tag| self.tags.contains_key(tag))
     }
 
     /// Returns whether the record counts in a namespace that enforces this minimum, unless it is void.

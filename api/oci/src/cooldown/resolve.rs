@@ -7,7 +7,7 @@ use trow_api_policy::image_policy::ReleaseAge;
 use trow_raft_state::StateError;
 use trow_raft_types::{Digest, Tag};
 
-use super::{Consumer, Kept, Releases, Tenant};
+use super::{Consumer, Kept, Releases, TagHistory, Tenant};
 use crate::records::Record as _;
 
 /// The result of resolving a tag.
@@ -38,32 +38,54 @@ impl Releases<'_> {
         }
         let mut candidates: Vec<Digest> = history.digests.iter().map(|it| it.digest).collect();
         if let Consumer::Namespace(Tenant { namespace, .. }) = consumer {
-            // The history is bounded, and lacks what ran before it began.
-            let mut own = self.kept_by(namespace, tag)?;
-            own.retain(|(digest, _)| history.find(*digest).is_none());
-            for (digest, last) in own {
-                let is_older = |it: &Digest| history.find(*it).is_some_and(|it| it.last < last);
+            for (digest, kept) in self.unseen_under(namespace, tag, &history)? {
+                let is_older =
+                    |it: &Digest| history.find(*it).is_some_and(|it| Some(&it.last) < kept.tags.get(tag));
                 candidates.insert(candidates.iter().position(is_older).unwrap_or(candidates.len()), digest);
             }
         }
-        for digest in candidates.into_iter().filter(|digest| !skipped.contains(digest)) {
-            let age = self.age(digest, consumer)?;
-            if age.satisfies(minimum) {
-                resolved.chosen = Some(age);
-                break;
-            }
+        candidates.retain(|digest| !skipped.contains(digest));
+        resolved.chosen = self.first_allowed(&candidates, consumer, minimum)?;
+        // A platform's manifest would not run on the nodes of other platforms.
+        if let Some(chosen) = resolved.chosen.as_ref().filter(|it| history.find(it.digest).is_none()) {
+            let parents = self.view.parents(self.repo(), &chosen.digest)?;
+            candidates.retain(|digest| parents.contains(digest));
+            resolved.chosen = self.first_allowed(&candidates, consumer, minimum)?.or(resolved.chosen);
         }
         Ok(resolved)
     }
 
-    /// Returns the digests that a namespace has used under a tag, newest first, each with its time in [`Kept::tags`].
-    pub fn kept_by(&self, namespace: &str, tag: &Tag) -> Result<Vec<(Digest, u64)>, StateError> {
+    fn first_allowed(
+        &self,
+        digests: &[Digest],
+        consumer: Consumer<'_>,
+        minimum: Duration,
+    ) -> Result<Option<ReleaseAge>, StateError> {
+        let mut ages = digests.iter().map(|digest| self.age(*digest, consumer));
+        ages.find(|age| !age.as_ref().is_ok_and(|age| !age.satisfies(minimum))).transpose()
+    }
+
+    /// Returns the digests that a namespace has used under a tag, newest first.
+    pub fn kept_by(&self, namespace: &str, tag: &Tag) -> Result<Vec<(Digest, Kept)>, StateError> {
         let mut found = Vec::new();
         Kept::scan_prefix(self.view, &format!("{} {namespace} ", self.repo()), |key, stored| {
             let digest = Kept::parse_key(key).map(|(_, _, digest)| digest);
-            found.extend(digest.zip(stored.value.tags.get(tag).map(|last| (*last, stored.revision))));
+            found.extend(digest.filter(|_| stored.value.tags.contains_key(tag)).zip(Some(stored)));
         })?;
-        found.sort_by_key(|(_, order)| Reverse(*order));
-        Ok(found.into_iter().map(|(digest, (last, _))| (digest, last)).collect())
+        found.sort_by_key(|(_, stored)| Reverse((stored.value.tags.get(tag).copied(), stored.revision)));
+        Ok(found.into_iter().map(|(digest, stored)| (digest, stored.value)).collect())
+    }
+
+    /// Like [`Self::kept_by`], without the digests in the tag's history. That is bounded, and lacks both what ran before it
+    /// began and the platforms' manifests that some runtimes report.
+    pub fn unseen_under(
+        &self,
+        namespace: &str,
+        tag: &Tag,
+        history: &TagHistory,
+    ) -> Result<Vec<(Digest, Kept)>, StateError> {
+        let mut own = self.kept_by(namespace, tag)?;
+        own.retain(|(digest, _)| history.find(*digest).is_none());
+        Ok(own)
     }
 }

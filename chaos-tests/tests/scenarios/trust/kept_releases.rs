@@ -199,3 +199,51 @@ async fn a_pod_that_is_sent_to_the_mirror_gets_a_digest_if_pulls_of_its_tag_are_
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_policy_change_reports_what_happens_to_workloads_whose_tags_nobody_has_pulled() {
+    scenario("unpulled releases", LIMIT, async {
+        let (hub, api) = (Upstream::start().await?, FakeApi::start().await);
+        let config = format!("retention.running = true\n{}", settings(&hub));
+        let registry = Registry::start_in(Some(&api), 1, &config).await?;
+        let (old, current, new) = (release("old")?, release("current")?, release("new")?);
+        for (namespace, image) in [("shop", &old), ("other", &current)] {
+            image.publish(&hub, "acme/app", "1")?;
+            run_pod(&api, namespace, image);
+        }
+        let (metadata, spec) = (
+            json!({ "name": "backup", "namespace": "shop" }),
+            json!({ "template": { "spec": { "containers": [{ "name": "job", "image": "acme/job:1" }] } } }),
+        );
+        let job = json!({ "metadata": metadata, "spec": { "jobTemplate": { "spec": spec } } });
+        api.put("/apis/batch/v1/cronjobs/backup", job);
+
+        let mirrored = policy("minimumReleaseAge: 3d").replace("tagToDigest: true", "mirror: trow.test");
+        let unpinned = mirrored.replace("mirror: trow.test", "");
+        let expected =
+            ["is denied in namespace shop", "in namespace other, pulls", "name: docker.io/acme/job:1."];
+        until("the dry run has all three", WAIT_LIMIT, async || {
+            let output = dry_run(&registry, &unpinned).await?;
+            Ok(expected.iter().all(|text| output.contains(text)))
+        })
+        .await?;
+        ensure!(!registry.set_policy(&mirrored).await?.contains("is denied"));
+
+        new.publish(&hub, "acme/app", "1")?;
+        until("the tag is held back", WAIT_LIMIT, async || {
+            Ok(serves(&registry, "1", &current, true).await.is_ok())
+        })
+        .await?;
+        ensure!(registry.pinned("shop", TAGGED).await? == format!("trow.test/f/{}", pinned(&old)));
+        registry.fixture.expect_exit(0, &format!("policy test {TAGGED} --namespace shop")).await?;
+
+        release("job")?.publish(&hub, "acme/job", "1")?;
+        until("the CronJob is allowed", WAIT_LIMIT, async || {
+            Ok(registry.expect("shop", "acme/job:1", None).await.is_ok())
+        })
+        .await?;
+        registry.expect("other", "acme/job:1", Some("minimumReleaseAge")).await?;
+        registry.fixture.done()
+    })
+    .await;
+}

@@ -57,6 +57,8 @@ pub struct NamedUse {
     pub namespaces: BTreeSet<String>,
     /// The digests that Pods report for it.
     pub digests: BTreeSet<Digest>,
+    /// Those of them that a Pod reports under this repository. The others may exist only in another one.
+    pub own_digests: BTreeSet<Digest>,
     /// The namespaces in which it runs or will run, each with the digests that its unfinished Pods report.
     pub running: BTreeMap<String, BTreeSet<Digest>>,
     /// The digests that its finished Pods report, by namespace.

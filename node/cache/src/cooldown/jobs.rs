@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use parking_lot::Mutex;
 use trow_api_oci::cooldown::legacy::Converted;
-use trow_api_oci::cooldown::{Kept, Release, TagHistory, WorkloadsListed};
+use trow_api_oci::cooldown::{Kept, Release, Releases, TagHistory, WorkloadsListed};
 use trow_api_oci::records::Record as _;
 use trow_api_policy::image_policy::{Fact, Labels, Policy};
 use trow_api_spec::image::imported;
@@ -24,7 +24,7 @@ use trow_raft_types::limits::RECORD_CHANGES_MAX;
 use trow_raft_types::{Command, Digest, Outcome, RecordChange, clock};
 
 use super::schedule::{self, Attempts, Due};
-use super::workloads::{Pass, Running};
+use super::workloads::{Awaited, Pass, Running};
 use super::{Cooldowns, RecordError, adopt, cleanup};
 use crate::cache::Cache;
 use crate::in_use::upstream_image;
@@ -73,12 +73,14 @@ pub struct ReleaseJobs {
     adopted: Arc<tokio::sync::Mutex<u64>>,
     /// The lookups for running images that have never been seen.
     unseen: Arc<Mutex<Vec<Due>>>,
+    awaited: Arc<Mutex<Awaited>>,
 }
 
 impl ReleaseJobs {
     /// Creates the component.
     pub fn new(parts: ReleaseJobParts) -> ReleaseJobs {
-        ReleaseJobs { parts: Arc::new(parts), adopted: Arc::default(), unseen: Arc::default() }
+        let (adopted, unseen, awaited) = Default::default();
+        ReleaseJobs { parts: Arc::new(parts), adopted, unseen, awaited }
     }
 
     /// Runs the jobs whenever this node is the leader. Never returns.
@@ -193,19 +195,24 @@ impl ReleaseJobs {
         }
         let labels = self.labels(&policy, running.as_ref()).await?;
         let (view, is_listed) = (self.parts.metadata.local(), running.is_some());
-        let (changes, unseen) = blocking(move || {
+        let (awaited, next) = (self.awaited.lock().clone(), self.policy()?);
+        let is_new_policy = last.as_ref().is_some_and(|last| last.value.policy != revision);
+        let (changes, unseen, awaited) = blocking(move || {
             let pass = Pass {
                 view: &view,
                 policy: &policy,
                 labels: &labels,
                 running: running.as_ref(),
+                awaited: &awaited,
                 now: clock::now(),
             };
-            Ok::<_, StateError>((pass.changes()?, pass.unseen()?))
+            let served = if is_new_policy { pass.served(&next)? } else { Vec::new() };
+            Ok::<_, StateError>(([served, pass.changes()?].concat(), pass.unseen()?, pass.awaited()?))
         })
         .await?;
         *self.unseen.lock() = unseen;
         self.commit(changes).await?;
+        *self.awaited.lock() = awaited;
         if !is_listed || last.as_ref().is_some_and(|last| last.value.policy == revision) {
             return Ok(());
         }
@@ -239,8 +246,17 @@ impl ReleaseJobs {
             if imported::find(&self.parts.metadata.local(), &name, &reference)?.is_some() {
                 continue;
             }
-            let pin =
-                |reported: BTreeSet<Digest>| reported.into_iter().map(move |digest| pinned.unwrap_or(digest));
+            let (view, mut foreign) = (self.parts.metadata.local(), BTreeSet::new());
+            for digest in used.digests.difference(&used.own_digests) {
+                let is_known =
+                    Releases { view: &view, name: &name, now: 0 }.inherited(*digest)?.first.is_some();
+                foreign.extend((!is_known).then_some(*digest));
+            }
+            let pin = |reported: BTreeSet<Digest>| {
+                reported
+                    .into_iter()
+                    .filter_map(|digest| pinned.or((!foreign.contains(&digest)).then_some(digest)))
+            };
             for (namespace, reported) in used.running {
                 let workloads = running.entry((name.clone(), namespace, tag.clone())).or_default();
                 workloads.is_active = true;
@@ -269,11 +285,10 @@ impl ReleaseJobs {
         }
         let mut namespaces: BTreeSet<String> =
             running.into_iter().flatten().map(|((_, it, _), _)| it.clone()).collect();
-        let (view, is_listed) = (self.parts.metadata.local(), running.is_some());
+        let view = self.parts.metadata.local();
         let read = move || {
             Kept::scan(&view, |key, stored| {
-                let is_undecided =
-                    stored.value.ran_under_ms.is_some() && !(is_listed && stored.value.was_listed);
+                let is_undecided = stored.value.ran_under_ms.is_some();
                 let namespace = Kept::parse_key(key).filter(|_| is_undecided).map(|(_, it, _)| it.to_owned());
                 namespaces.extend(namespace);
             })?;

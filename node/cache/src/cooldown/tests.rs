@@ -7,8 +7,9 @@ mod previous_rules;
 use trow_api_oci::cooldown::legacy::{Converted, Cooldown, ReleaseDate, Withdrawal};
 use trow_api_oci::cooldown::{Approval, DAY, Kept, Release, TagHistory};
 use trow_api_oci::records::Record;
+use trow_raft_types::Reference;
 
-use super::workloads::Workloads;
+use super::workloads::{AWAIT_MAX, Workloads};
 use bench::{Bench, digest, tag};
 use model::{Rules as _, Upstream};
 
@@ -260,4 +261,118 @@ fn an_old_approval_of_an_uncached_digest_outlasts_the_upgrade() {
     upstream.now += 90 * DAY;
     (0..2).for_each(|_| bench.run_jobs(&mut upstream, &[]));
     assert_eq!(bench.admit(&mut upstream, "prod", None, Some(1), true), Some(1));
+}
+
+/// Publishes a release under the tag `a`, and looks that up as the leader does.
+fn see(bench: &mut Bench, upstream: &mut Upstream, release: u32) {
+    upstream.now += 61_000;
+    upstream.publish("a", release);
+    bench.look_up(upstream, Reference::Tag(tag("a"))).unwrap();
+}
+
+#[test]
+fn a_workload_that_has_never_run_follows_its_tag_only_until_a_minimum_is_enforced() {
+    let (mut bench, mut upstream) = (Bench::new(true), Upstream::default());
+    for release in [1, 2, 3] {
+        see(&mut bench, &mut upstream, release);
+        if release == 3 {
+            bench.relabel(POLICY);
+        }
+        bench.list(upstream.now, workloads(&[], &[], &[]));
+    }
+    let admitted = [None, Some(1), Some(3)].map(|it| bench.admit(&mut upstream, "prod", Some("a"), it, true));
+    assert_eq!(admitted, [Some(2), None, None]);
+    assert_eq!(bench.pull(&mut upstream, "a"), None, "a lookup is not a pull");
+}
+
+#[test]
+fn an_idle_workload_gets_the_digest_of_a_lookup_that_succeeds_soon_after_the_minimum_is_enforced() {
+    for (delay, expected) in [(AWAIT_MAX / 2, Some(2)), (AWAIT_MAX, None)] {
+        let (mut bench, mut upstream) = (Bench::new(true), Upstream::default());
+        see(&mut bench, &mut upstream, 1);
+        for wait in [0, 10 * DAY] {
+            upstream.now += wait;
+            bench.list(upstream.now, workloads(&[], &[], &[]));
+        }
+        bench.set_policy(&upstream, POLICY);
+        upstream.now += delay;
+        for release in [2, 3] {
+            see(&mut bench, &mut upstream, release);
+            bench.list(upstream.now, workloads(&[], &[], &[]));
+        }
+        assert_eq!(bench.admit(&mut upstream, "prod", Some("a"), None, true), expected);
+    }
+}
+
+#[test]
+fn a_template_does_not_spread_the_exemption_of_another_tag() {
+    let (mut bench, mut upstream) = (Bench::new(true), Upstream::default());
+    bench.set_policy(
+        &upstream,
+        "minimumReleaseAge: 3d\nallow: [{image: 'up.test/app:a', minimumReleaseAge: 0s}]",
+    );
+    let (exempt, template) =
+        ((Some("a"), workloads(&[1], &[1], &[])), (Some("b"), workloads(&[], &[1], &[])));
+    ["a", "b"].into_iter().for_each(|tag| upstream.publish(tag, 1));
+    bench.list_by_tag(upstream.now, [exempt, template.clone()]);
+    assert_eq!(bench.admit(&mut upstream, "prod", Some("b"), Some(1), true), None);
+    bench.list_by_tag(upstream.now, [template]);
+    assert_eq!(bench.admit(&mut upstream, "prod", Some("b"), Some(1), true), None);
+}
+
+#[test]
+fn a_namespace_keeps_a_digest_under_each_name_even_if_its_pod_is_replaced_just_after_a_new_label() {
+    let (mut bench, mut upstream) = (Bench::new(true), Upstream::default());
+    bench.list_by_tag(upstream.now, [Some("a"), None].map(|tag| (tag, workloads(&[1], &[1], &[]))));
+    bench.relabel(POLICY);
+    for _ in 0..2 {
+        let admitted = [Some("a"), None].map(|tag| bench.admit(&mut upstream, "prod", tag, Some(1), true));
+        assert_eq!(admitted, [Some(1); 2]);
+        bench.list_by_tag(upstream.now, []);
+    }
+}
+
+#[test]
+fn platforms_that_a_runtime_reports_resolve_to_their_cached_index_after_the_tag_has_moved() {
+    let (mut bench, mut upstream) = (Bench::new(true), Upstream::default());
+    bench.cache_index(10, &[1, 2], Some("a"), upstream.now);
+    bench.cache_index(11, &[3, 4], Some("a"), upstream.now + 1);
+    bench.list(upstream.now + 2, workloads(&[1, 2], &[], &[]));
+    upstream.now += DAY;
+    upstream.publish("a", 11);
+    bench.set_policy(&upstream, POLICY);
+    assert_eq!(bench.admit(&mut upstream, "prod", Some("a"), None, true), Some(10));
+}
+
+#[test]
+fn only_the_first_index_of_a_tag_is_kept_for_listing_the_running_platforms() {
+    for (first, expected) in [([1, 2], [Some(10), None]), ([1, 3], [None, None])] {
+        let (mut bench, mut upstream) = (Bench::new(true), Upstream::default());
+        bench.list(upstream.now, workloads(&[1, 2], &[], &[]));
+        bench.set_policy(&upstream, POLICY);
+        for (index, children) in [(10, &first[..]), (11, &[1, 2, 5])] {
+            see(&mut bench, &mut upstream, index);
+            bench.cache_index(index, children, None, upstream.now);
+            bench.list(upstream.now, workloads(&[1, 2], &[], &[]));
+        }
+        assert_eq!(
+            [10, 11].map(|it| bench.admit(&mut upstream, "prod", Some("a"), Some(it), true)),
+            expected
+        );
+    }
+}
+
+#[test]
+fn a_purge_does_not_undo_the_revocation_of_an_index_for_its_platforms() {
+    let (mut bench, mut upstream) = (Bench::new(true), Upstream::default());
+    bench.cache_index(10, &[1, 2], Some("a"), upstream.now);
+    bench.list(upstream.now, workloads(&[1], &[], &[]));
+    bench.set_policy(&upstream, POLICY);
+    bench.approve(&upstream, 10);
+    bench.revoke(&upstream, 10);
+    bench.purge(&upstream, 10);
+    for _ in 0..2 {
+        assert_eq!(bench.admit(&mut upstream, "prod", Some("a"), Some(1), true), None);
+        upstream.now += 4 * DAY;
+    }
 }

@@ -23,6 +23,8 @@ pub(super) struct Container {
     pub image: Option<ImageName>,
     /// The manifest digest that the runtime reports.
     pub runs: Option<Digest>,
+    /// Whether it reports that digest under another repository, from which the Kubernetes node has the same image.
+    pub runs_elsewhere: bool,
     /// Whether a replacement of the Pod would pull the image.
     pub may_pull: bool,
 }
@@ -53,23 +55,33 @@ pub(super) fn extract(object: &Value) -> Vec<Container> {
             for container in items(&spec[containers]) {
                 let state = items(&object["status"][states]).find(|state| state["name"] == container["name"]);
                 // An image ID without a repository is a config digest, not a manifest digest.
-                let runs =
-                    state.and_then(|state| state["imageID"].as_str()?.rsplit_once('@')?.1.parse().ok());
+                let id = state.and_then(|state| state["imageID"].as_str()?.rsplit_once('@'));
+                let (image, runs) =
+                    (parse(&container["image"]), id.and_then(|(_, digest)| digest.parse().ok()));
+                let runs_elsewhere =
+                    id.zip(image.as_ref()).is_some_and(|((repo, _), image)| is_other(repo, image));
                 let may_pull = containers != "ephemeralContainers"
                     && container["imagePullPolicy"] != "Never"
                     && container["image"] != PLACEHOLDER;
-                found.push(Container { image: parse(&container["image"]), runs, may_pull });
+                found.push(Container { image, runs, runs_elsewhere, may_pull });
             }
         }
         for image in items(&spec["volumes"]).filter_map(|volume| volume.get("image")) {
             found.push(Container {
                 image: parse(&image["reference"]),
                 runs: None,
+                runs_elsewhere: false,
                 may_pull: image["pullPolicy"] != "Never",
             });
         }
     }
     found
+}
+
+/// Returns whether the repository of an image ID differs from the image's.
+fn is_other(repo: &str, image: &ImageName) -> bool {
+    let reported = repo.trim_start_matches("docker-pullable://").parse::<ImageName>();
+    reported.is_ok_and(|it| (&it.host, &it.path) != (&image.host, &image.path))
 }
 
 pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
@@ -81,6 +93,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn an_image_id_is_from_another_repository_only_if_its_full_name_differs() {
+        let image = "nginx:1".parse().unwrap();
+        let others =
+            ["docker.io/library/nginx", "docker-pullable://nginx", "quay.io/library/nginx", "acme/nginx"];
+        assert_eq!(others.map(|repo| is_other(repo, &image)), [false, false, true, true]);
+    }
 
     #[test]
     fn a_container_counts_by_the_digest_that_it_runs_and_by_its_name() {

@@ -272,9 +272,9 @@ impl TagRefresh {
         before: &PriorState,
     ) -> Result<Option<Hold>, UpstreamError> {
         let failed = |cause| UpstreamError::Bad(errors::from_state(cause).to_string());
-        if before.minimum.is_some() {
-            let response =
-                Response { reference: reference.clone(), digest, requested_at: before.wall_time, date: None };
+        let response =
+            Response { reference: reference.clone(), digest, requested_at: before.wall_time, date: None };
+        if before.minimum.is_some() || self.cooldowns.is_rollback(name, &response).map_err(failed)? {
             self.cooldowns.observe_briefly(name, response).await.map_err(failed)?;
         }
         digest.map_or(Ok(None), |digest| {

@@ -19,12 +19,15 @@ use trow_raft_types::{Digest, Reference, Tag, clock};
 
 use super::{CONCURRENCY, ReleaseJobs};
 use crate::cooldown::RecordError;
-use crate::cooldown::workloads::Pass;
+use crate::cooldown::workloads::{AWAIT_MAX, Awaited, Key, Pass};
 
 /// How long the tags of the workloads are looked up before a change.
 const RESOLVE_WAIT: Duration = Duration::from_secs(4);
 /// The maximum number of indexes that are downloaded for that. Each uses the upstream's pull quota.
 const DOWNLOADS_MAX: usize = 32;
+/// The maximum number of tags without a digest that the leader reports, and that a warning names.
+const AWAITED_MAX: usize = 5000;
+const NAMED_MAX: usize = 20;
 const STALE_LIST: &str = "the list of workloads is not current, so the images that stay allowed under minimumReleaseAge \
                           are not all listed; a new or raised minimum keeps what runs when the list is current again";
 
@@ -60,10 +63,11 @@ impl ReleaseJobs {
         let done = async {
             let caught_up = self.parts.calls.call_leader(CatchUp { stage }, self).await?;
             drop(self.parts.metadata.applied().wait_for(|applied| *applied >= caught_up.index).await);
-            Ok::<_, CallError>(caught_up.is_list_stale)
+            Ok::<_, CallError>(caught_up)
         };
         match timeout(CatchUp::TIMEOUT, done).await {
-            Ok(Ok(is_list_stale)) => is_list_stale.then(|| STALE_LIST.to_owned()),
+            Ok(Ok(CaughtUp { is_list_stale: true, .. })) => Some(STALE_LIST.to_owned()),
+            Ok(Ok(CaughtUp { awaited, .. })) => awaited_warning(policy, &awaited),
             Ok(Err(error)) => {
                 Some(format!("failed to check which images run, for minimumReleaseAge: {error}"))
             }
@@ -81,13 +85,14 @@ impl ReleaseJobs {
                 policy: &policy,
                 labels: &labels,
                 running: running.as_ref(),
+                awaited: &Awaited::new(),
                 now: clock::now(),
             };
             running.as_ref().map(|_| pass.unresolved()).transpose()
         };
         let Some(unresolved) = blocking(read).await? else { return Ok(false) };
         let (downloads, mut lookups) = (Semaphore::new(DOWNLOADS_MAX), Vec::new());
-        for ((name, tag), running) in unresolved {
+        for (name, tag, running) in unresolved {
             lookups.push(self.resolve_tag(name, tag, running, &downloads).boxed());
         }
         let _ =
@@ -129,8 +134,29 @@ impl ReleaseJobs {
             // The first pass applies the previous policy.
             self.compare_workloads().await?;
         }
-        Ok(CaughtUp { index: self.parts.metadata.local().applied()?, is_list_stale })
+        let name = |(name, _, tag): &Key| Some(format!("{name}:{}", tag.as_ref()?));
+        let awaited = self.awaited.lock().keys().filter_map(name).take(AWAITED_MAX).collect();
+        Ok(CaughtUp { index: self.parts.metadata.local().applied()?, is_list_stale, awaited })
     }
+}
+
+/// Returns the warning about the images of idle workloads that have a minimum in `policy`, but no digest.
+fn awaited_warning(policy: &Policy, awaited: &BTreeSet<String>) -> Option<String> {
+    let has_minimum =
+        |image: &&String| image.parse().is_ok_and(|it| !policy.release_age_anywhere(&it).is_zero());
+    let mut images: Vec<&str> = awaited.iter().filter(has_minimum).map(String::as_str).collect();
+    let more = format!("and {} more", images.len().saturating_sub(NAMED_MAX));
+    if images.len() > NAMED_MAX {
+        images.splice(NAMED_MAX.., [more.as_str()]);
+    }
+    (!images.is_empty()).then(|| {
+        format!(
+            "minimumReleaseAge: the upstream has not returned a digest for these tags, which idle workloads name: {}. Those \
+             workloads wait for a cooldown unless it does within {} minutes of the policy being set",
+            images.join(", "),
+            AWAIT_MAX / 60_000
+        )
+    })
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -143,6 +169,9 @@ struct CaughtUp {
     /// The leader's applied log index.
     index: u64,
     is_list_stale: bool,
+    /// The tags of idle workloads that have no digest yet.
+    #[serde(default)]
+    awaited: BTreeSet<String>,
 }
 
 impl PeerCall for CatchUp {

@@ -1,6 +1,6 @@
 //! Drives the rules as pulls, admission and the leader do, without a network.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use bytes::Bytes;
 use trow_api_oci::cooldown::legacy::Converted;
@@ -17,7 +17,7 @@ use trow_raft_types::{
 };
 
 use super::model::{Rules, Upstream, Workload, parse_policy};
-use crate::cooldown::workloads::{Pass, Running, Workloads};
+use crate::cooldown::workloads::{Awaited, Pass, Running, Workloads};
 use crate::cooldown::{adopt, cleanup, schedule};
 
 pub fn digest(release: u32) -> Digest {
@@ -36,6 +36,7 @@ pub struct Bench {
     is_listed: bool,
     /// The last list of workloads.
     running: Option<Running>,
+    awaited: Awaited,
     /// The release of each digest.
     releases: HashMap<Digest, u32>,
     _dir: tempfile::TempDir,
@@ -59,6 +60,7 @@ impl Bench {
             policy: Policy::allow_all(),
             is_listed: true,
             running: None,
+            awaited: Awaited::new(),
             releases: (0..1000).map(|release| (digest(release), release)).collect(),
             _dir: dir,
         };
@@ -98,13 +100,18 @@ impl Bench {
     }
 
     pub fn cache(&mut self, release: u32, tagged: Option<&str>, now: u64) {
+        self.cache_index(release, &[], tagged, now);
+    }
+
+    pub fn cache_index(&mut self, release: u32, children: &[u32], tagged: Option<&str>, now: u64) {
+        let children: BTreeSet<Digest> = children.iter().copied().map(digest).collect();
         let manifest = NewManifest {
             digest: digest(release),
             media_type: "m".into(),
             artifact_type: None,
             bytes: Bytes::copy_from_slice(&release.to_be_bytes()),
             blobs: Vec::new(),
-            children: Vec::new(),
+            children: Vec::from_iter(children),
             subject: None,
             descriptor: None,
             foreign_layers: None,
@@ -119,15 +126,27 @@ impl Bench {
 
     /// Makes these the only workloads. They are in `prod`, and name the tag `a`.
     pub fn list(&mut self, now: u64, workloads: Workloads) {
-        self.compare(now, &[((self.name.clone(), "prod".to_owned(), Some(tag("a"))), workloads)].into());
+        self.list_by_tag(now, [(Some("a"), workloads)]);
+    }
+
+    /// Like [`Self::list`], with the tag that each names.
+    pub fn list_by_tag<const N: usize>(&mut self, now: u64, workloads: [(Option<&str>, Workloads); N]) {
+        let key = |tagged: Option<&str>| (self.name.clone(), "prod".to_owned(), tagged.map(tag));
+        self.compare(now, &workloads.map(|(tagged, it)| (key(tagged), it)).into());
+    }
+
+    /// Changes the minimum as a label does, of which the leader learns only in its next pass.
+    pub fn relabel(&mut self, policy: &str) {
+        self.policy = parse_policy(policy);
     }
 
     fn compare(&mut self, now: u64, running: &Running) {
         self.running = Some(running.clone());
         let (view, running) = (self.view(), self.is_listed.then_some(running));
-        let mut changes = Pass { view: &view, policy: &self.policy, labels: &HashMap::new(), running, now }
-            .changes()
-            .unwrap();
+        let (policy, labels) = (&self.policy, &HashMap::new());
+        let pass = Pass { view: &view, policy, labels, running, awaited: &self.awaited, now };
+        let mut changes = pass.changes().unwrap();
+        self.awaited = pass.awaited().unwrap();
         if self.is_listed && WorkloadsListed::get(&view, "").unwrap().is_none() {
             changes.push(WorkloadsListed::default().put("", 0));
         }
@@ -135,7 +154,7 @@ impl Bench {
     }
 
     /// Asks the upstream, and records its response.
-    fn look_up(&mut self, upstream: &mut Upstream, reference: Reference) -> Result<Option<u32>, ()> {
+    pub fn look_up(&mut self, upstream: &mut Upstream, reference: Reference) -> Result<Option<u32>, ()> {
         let release = match &reference {
             Reference::Tag(tag) => upstream.by_tag(tag.as_str())?,
             Reference::Digest(digest) => upstream.by_digest(self.releases[digest])?,
@@ -216,8 +235,8 @@ impl Rules for Bench {
         }
         let after_revocation = record(self).revoked_at;
         let how = if minimum.is_zero() { Use::Unenforced } else { Use::Enforced { after_revocation } };
-        let change = self
-            .releases(now, |it| it.keep(namespace, digest(release), named.iter().map(|tag| (tag, 0)), how));
+        let change =
+            self.releases(now, |it| it.keep(namespace, digest(release), &[(named.as_ref(), 0)], how));
         self.commit(now, Vec::from_iter(change.filter(|_| !is_dry_run)));
         Some(release)
     }
@@ -246,7 +265,8 @@ impl Rules for Bench {
 
     fn revoke(&mut self, upstream: &Upstream, release: u32) {
         let changes = self.releases(upstream.now, |it| {
-            Ok(vec![Approval::remove(it.view, &it.digest_key(digest(release)))?, it.revoke(digest(release))?])
+            let removal = Approval::remove(it.view, &it.digest_key(digest(release)))?;
+            Ok([vec![removal], it.revoke(digest(release))?].concat())
         });
         self.commit(upstream.now, changes);
     }

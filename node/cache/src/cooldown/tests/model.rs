@@ -168,7 +168,6 @@ impl<R: Rules> Model<R> {
 
     fn step(&mut self) {
         self.upstream.now += 61_000;
-        self.note_unenforced_tags(&self.policy.clone());
         let tag = *TAGS.choose(&mut self.random).unwrap();
         let namespace = *NAMESPACES.choose(&mut self.random).unwrap();
         let recent = self.releases.saturating_sub(self.random.random_range(0..3));
@@ -281,18 +280,10 @@ impl<R: Rules> Model<R> {
         self.served.retain(|_, it| *it != release);
     }
 
-    /// Without a minimum for pulls, a tag has the digest that the upstream last returned, even if it was not pulled.
-    fn note_unenforced_tags(&mut self, policy: &Policy) {
-        for tag in TAGS.into_iter().filter(|_| minimum(policy, "pulls") == 0) {
-            self.once_served.extend(self.upstream.last_of_tag.get(tag).map(|release| (tag, *release)));
-        }
-    }
-
     fn edit_policy(&mut self) {
         self.rules.run_jobs(&mut self.upstream, &self.running);
         let text = POLICIES.choose(&mut self.random).unwrap();
         let before = std::mem::replace(&mut self.policy, parse_policy(text));
-        self.note_unenforced_tags(&before);
         self.rules.set_policy(&self.upstream, text);
         for (namespace, _, release) in self.running.clone() {
             if minimum(&self.policy, namespace) > minimum(&before, namespace)

@@ -168,7 +168,7 @@ async fn a_tag_returns_to_its_previous_release_when_an_approval_is_revoked() {
     world.recorded("app", "1", &bad).await;
     let releases = Releases { view: &world.view(), name: &name("app"), now: clock::now() };
     let removal = Approval::remove(releases.view, &releases.digest_key(bad.digest)).unwrap();
-    commit(&world, vec![removal, releases.revoke(bad.digest).unwrap()]);
+    commit(&world, [vec![removal], releases.revoke(bad.digest).unwrap()].concat());
     assert_eq!(served(&world).await, (old.digest, true));
     world.recorded("app", "1", &old).await;
 }
@@ -237,4 +237,21 @@ async fn a_platform_inherits_the_age_and_approval_of_its_index_in_the_same_repos
     };
     assert!(age_in("app").is_approved && age_in("app").age.unwrap().as_millis() >= u128::from(10 * DAY));
     assert_eq!((age_in("other").age, age_in("other").is_approved), (None, false));
+}
+
+#[tokio::test]
+async fn a_release_that_was_rolled_back_while_there_was_no_minimum_does_not_return() {
+    let (old, bad) = (image(&["old"]), image(&["bad"]));
+    let world = cluster(POLICY, &old).await;
+    put(&world, &bad, &Approval::default());
+    for (release, policy) in [(&bad, "version: 1\ndefault: allow\n"), (&old, POLICY)] {
+        world.upstream.has("app", "1", release);
+        world.passes(1000);
+        assert_eq!(served(&world).await, (release.digest, false));
+        world.recorded("app", "1", release).await;
+        set_policy(&world, policy);
+    }
+    world.upstream.has("app", "1", &image(&["new"]));
+    world.passes(1000);
+    assert_eq!(served(&world).await, (old.digest, true));
 }
