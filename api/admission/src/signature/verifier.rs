@@ -45,6 +45,8 @@ const SIGNED_TTL: Duration = Duration::from_secs(60);
 const SEARCH_CONCURRENCY: usize = 32;
 /// How many of them may be for attestations, which are much larger than signatures.
 const ATTESTATION_CONCURRENCY: usize = 4;
+/// Maximum number of concurrent listings for explanations. They are separate, so that they cannot delay admission.
+const SURVEY_CONCURRENCY: usize = 2;
 /// How long a search waits for the stored signatures before it also queries the upstream.
 const STORED_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of cache entries, including searches in progress.
@@ -64,6 +66,7 @@ struct Inner {
     migrations: Migrations,
     permits: Semaphore,
     attestation_permits: Semaphore,
+    survey_permits: Semaphore,
     cache: Mutex<HashMap<SearchKey, SharedSearch>>,
 }
 
@@ -125,6 +128,7 @@ impl Verifier {
                 migrations,
                 permits: at_once,
                 attestation_permits: Semaphore::new(ATTESTATION_CONCURRENCY),
+                survey_permits: Semaphore::new(SURVEY_CONCURRENCY),
                 cache: answers,
             }),
             metrics: None,
@@ -186,7 +190,7 @@ impl Verifier {
         (policy, required): (&Policy, Vec<String>),
         deadline: tokio::time::Instant,
     ) -> Result<(Vec<KeylessSignature>, Option<String>), String> {
-        let permit = tokio::time::timeout_at(deadline, self.inner.attestation_permits.acquire()).await;
+        let permit = tokio::time::timeout_at(deadline, self.inner.survey_permits.acquire()).await;
         let _permit = permit.map_err(|_| "timed out; try again")?;
         let identities: Vec<_> =
             policy.identities().map(|(name, identity)| (name.to_owned(), identity.clone())).collect();

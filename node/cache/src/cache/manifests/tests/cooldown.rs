@@ -6,7 +6,7 @@ use trow_api_oci::records::Record;
 use trow_api_oci::upstreams::PullError;
 use trow_raft_types::{Command, Digest, Outcome, RecordChange, Reference, clock};
 
-use super::fake::{Made, Mood, image, index};
+use super::fake::{IMAGE, Made, Mood, image, index};
 use super::world::{World, name, until};
 
 const POLICY: &str = "version: 1\ndefault: allow\nminimumReleaseAge: 3d\n";
@@ -254,4 +254,19 @@ async fn a_release_that_was_rolled_back_while_there_was_no_minimum_does_not_retu
     world.upstream.has("app", "1", &image(&["new"]));
     world.passes(1000);
     assert_eq!(served(&world).await, (old.digest, true));
+}
+
+#[tokio::test]
+async fn a_manifest_that_fails_validation_completes_its_cooldown_without_being_cached() {
+    let world = cluster(POLICY, &image(&["old"])).await;
+    let bytes = r#"{"schemaVersion":2,"annotations":{"a":null}}"#;
+    let digest = world.upstream.says("app", "odd", IMAGE, bytes);
+    let odd = Made { digest, media_type: IMAGE, bytes: bytes.into() };
+    denied(&world, "odd", &odd).await;
+    let first =
+        Releases { view: &world.view(), name: &name("app"), now: 0 }.release(digest).unwrap().value.first;
+    assert!(first.is_some());
+    age(&world, &odd);
+    assert_eq!(world.get(1, "app", "odd").await.unwrap().digest, digest);
+    assert!(world.view().manifest(name("app").as_stored(), &digest).unwrap().is_none());
 }
