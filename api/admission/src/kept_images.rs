@@ -1,4 +1,4 @@
-//! Lists the images that a policy allows only because they are already in use, and those that it would stop.
+//! Lists the images that a policy allows only because they are already in use, and the images in use that it would deny.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -129,7 +129,7 @@ fn in_namespaces(
     Ok(())
 }
 
-/// Returns the digest that a pull of the tag gets, or else the one because of which it is denied.
+/// Returns the digest that a pull of the tag gets. If the pull is denied, returns the held-back digest.
 fn pulled(policy: &Policy, releases: Releases<'_>, tag: &Tag) -> Result<Option<Digest>, StateError> {
     let minimum = policy.release_age_for_pulls(&image_name(releases.name, &Reference::Tag(tag.clone())));
     let resolved = releases.resolve(tag, Consumer::Pulls(tag), minimum, &[])?;

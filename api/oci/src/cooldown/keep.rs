@@ -22,7 +22,7 @@ pub enum Use {
     Unenforced,
     /// It is in use, and it is unknown since when, as after an upgrade or a restore.
     Found,
-    /// It is what the tag of an idle workload has, before a minimum is enforced.
+    /// It was inferred from the tag of an idle workload, which has used no digest yet.
     Guessed,
     /// It is running while the namespace enforces this minimum. That alone is no reason to keep it, because its Pod may
     /// have bypassed admission.

@@ -128,7 +128,7 @@ impl Releases<'_> {
     }
 
     /// Returns whether a tag has returned to an earlier digest of its record. That must be recorded even without a
-    /// minimum, or a later one would resolve the tag to the release that was rolled back.
+    /// minimum. Otherwise, enforcing one later would resolve the tag to the release that was rolled back.
     pub fn is_rollback(&self, tag: &Tag, digest: Digest) -> Result<bool, StateError> {
         let history = TagHistory::get(self.view, &self.tag_key(tag))?.unwrap_or_default().value;
         Ok(history.find(digest).is_some() && history.current() != Some(digest))

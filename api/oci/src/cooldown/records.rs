@@ -113,7 +113,7 @@ pub struct Kept {
     pub tags: BTreeMap<Tag, u64>,
     /// Whether the namespace has also named it without a tag.
     pub has_untagged_name: bool,
-    /// Whether it is only what the tag of an idle workload had. It is then replaced when the tag moves, until it counts.
+    /// Whether it was only inferred from the tag of an idle workload. Such a record follows the tag until a minimum is enforced.
     pub is_guess: bool,
     /// Whether the list of workloads has had it.
     pub was_listed: bool,

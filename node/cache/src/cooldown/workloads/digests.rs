@@ -41,7 +41,7 @@ impl Pass<'_> {
     }
 
     /// Returns the lookups that start the cooldown of the running images that have a minimum and were never seen, and
-    /// those that keep the digests of idle workloads current.
+    /// the daily lookups of the tags of idle workloads.
     pub(in crate::cooldown) fn unseen(&self) -> Result<Vec<Due>, StateError> {
         let mut unseen = HashSet::new();
         for (key @ (name, _, tag), workloads) in self.running.into_iter().flatten() {
@@ -131,7 +131,7 @@ impl Pass<'_> {
         Ok(found)
     }
 
-    /// Returns the digests that the workloads run or name. Idle ones, such as CronJobs, count with those that they last used.
+    /// Returns the digests that the workloads run or name. For idle workloads, such as CronJobs, returns the last used digests.
     fn used(
         &self,
         (name, namespace, tag): &Key,
