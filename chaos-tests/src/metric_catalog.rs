@@ -299,6 +299,12 @@ pub const METRICS: &[Metric] = &[
         &[("state", OneOf(&["not_scanned", "critical", "high", "incomplete", "lower", "clean"]))],
         Elsewhere,
     ),
+    metric(
+        "gauge",
+        "trow_scan_idle_images",
+        &[("state", OneOf(&["not_scanned", "critical", "high", "incomplete", "lower", "clean"]))],
+        Elsewhere,
+    ),
     metric("counter", "trow_audit_lines", &[("kind", TRAILS)], Here),
     metric("counter", "trow_audit_lost_lines", &[("kind", TRAILS)], Elsewhere),
     metric("gauge", "trow_audit_bytes", &[("kind", TRAILS)], Here),

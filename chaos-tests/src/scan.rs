@@ -2,6 +2,7 @@
 
 mod artifact;
 mod database;
+pub mod kinds;
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -20,16 +21,18 @@ use crate::client::Client;
 use crate::process::Node;
 use crate::{binary, require};
 
-/// A stand-in for Trivy. Its database is the report that it prints for every SBOM. It hangs while the file `hang` is
-/// beside it, and fails for an image whose layers contain the word `broken`.
+/// A stand-in for Trivy. Its database is the report that it prints for every image. It hangs while the file `hang` is
+/// beside it, fails for an image whose layers contain the word `broken`, and gets stuck at the first with `endless`.
 const FAKE: &str = r#"#!/bin/sh
 PATH=/usr/bin:/bin
 for cache; do :; done
 for _ in $(seq 3000); do [ -e "${0%/*}/hang" ] || break; sleep 0.1; done
-case $1 in
---version) echo '{"Version": "fake"}' ;;
-image) if grep -rq broken "$3"; then echo 'FATAL <b>unreadable</b>' >&2; exit 1; fi; echo "{\"name\": \"$3\"}" ;;
-sbom) cat "$cache/db/trivy.db" ;;
+if [ "$1" = image ] && [ ! -e ../stuck ] && grep -rq endless "$3"; then : >../stuck; exec sleep 300; fi
+case $* in
+--version*) echo '{"Version": "fake"}' ;;
+*cyclonedx*) if grep -rq broken "$3"; then echo 'FATAL <b>unreadable</b>' >&2; exit 1; fi; echo "{\"name\": \"$3\"}" ;;
+image*) [ ! -e "${0%/*}/needs-layers" ] && cat "$cache/db/trivy.db" ;;
+*) cat "$cache/db/trivy.db" ;;
 esac
 "#;
 
@@ -46,7 +49,7 @@ impl Scanner {
         let find = |name| require::installed_tool(name, "cargo xtask setup");
         let Some((trivy, database_tool)) = find("trivy").zip(find("trivy-test-db")) else { return Ok(None) };
         let script = format!(
-            "#!/bin/sh\necho \"$1\" >>\"${{0%/*}}/runs\"\nPATH=/usr/bin:/bin exec unshare --net --map-root-user '{}' \"$@\"\n",
+            "#!/bin/sh\necho \"$*\" >>\"${{0%/*}}/runs\"\nPATH=/usr/bin:/bin exec unshare --net --map-root-user '{}' \"$@\"\n",
             trivy.display()
         );
         Scanner::create(dir, &script, Some(database_tool)).map(Some)
@@ -71,9 +74,36 @@ impl Scanner {
         Ok(if hangs { std::fs::write(file, "") } else { std::fs::remove_file(file) }?)
     }
 
-    /// Returns how often the real Trivy has read an image.
+    /// Makes the fake scanner fail for an image without its layers.
+    pub fn require_layers(&self) -> Result<()> {
+        Ok(std::fs::write(self.dir.join("needs-layers"), "")?)
+    }
+
+    /// Returns whether the fake scanner got stuck at an image.
+    pub fn is_stuck(&self) -> bool {
+        self.dir.join("trow-scan/stuck").exists()
+    }
+
+    /// Deletes the directory of a stopped worker.
+    pub fn forget_everything(&self) -> Result<()> {
+        Ok(std::fs::remove_dir_all(self.dir.join("trow-scan"))?)
+    }
+
+    /// Returns how often the real Trivy has read the layers of an image.
     pub fn images_read(&self) -> usize {
-        std::fs::read_to_string(self.dir.join("runs")).unwrap_or_default().matches("image").count()
+        std::fs::read_to_string(self.dir.join("runs")).unwrap_or_default().matches("cyclonedx").count()
+    }
+
+    /// Returns the JSON report of `trivy image` with Trivy's defaults, and the databases of the running worker.
+    pub fn plain_report(&self, image: &Artifact) -> Result<Value> {
+        let dir = tempfile::tempdir()?;
+        image.write_layout(dir.path(), "plain")?;
+        let flags = "image --scanners vuln --format json --cache-backend memory --skip-db-update --skip-java-db-update --quiet";
+        let mut command = std::process::Command::new(self.dir.join("trivy"));
+        command.args(flags.split(' ')).arg("--input").arg(dir.path());
+        let output = command.arg("--cache-dir").arg(self.dir.join("trow-scan/cache")).output()?;
+        ensure!(output.status.success(), "trivy: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(serde_json::from_slice(&output.stdout)?)
     }
 
     /// Starts `trow scan worker` with this scanner.
@@ -113,6 +143,7 @@ pub async fn submit(
     let body = json!({
         "repo": repo, "scanner": "test", "database": clock::now(),
         "report": { "packages": packages, "findings": findings, "gaps": [] },
+        "analysis": STANDARD.encode(digest.to_string()),
         "sbom": STANDARD.encode(artifact::gzip(json!({ "of": digest }).to_string().as_bytes())?),
     });
     let path = format!("/-/trow/v1/scan/results/{digest}");

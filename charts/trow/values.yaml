@@ -150,8 +150,8 @@ scan:
       tag: "0.70.0"          # Tag of Trivy's image.
       digest: ""             # Digest of Trivy's image (`sha256:…`). Overrides the tag. Set it in production, because the worker can pull every image.
       pullPolicy: IfNotPresent # Pull policy of Trivy's image: `IfNotPresent`, `Always` or `Never`.
-  resources: { requests: { cpu: 1, memory: 2Gi }, limits: { memory: 2Gi } } # Resource requests and limits of the scan worker.
-  tempSize: 30Gi             # Size limit of the worker's `emptyDir` volume for databases and layers. To reserve the space, also request `ephemeral-storage`.
+  resources: { requests: { cpu: 1, memory: 2Gi }, limits: { memory: 2Gi } } # Resource requests and limits of the scan worker. Unless they specify `ephemeral-storage`, 10Gi of it is requested.
+  tempSize: 30Gi             # Size limit of the worker's `emptyDir` volume for databases and layers. To reserve all of it, request as much `ephemeral-storage`.
   nodeSelector: {}           # Node selector for the scan worker. Defaults to `nodeSelector`.
   tolerations: []            # Tolerations for the scan worker. Defaults to `tolerations`.
   affinity: {}               # Affinity rules for the scan worker. Defaults to the node affinity in `affinity`.

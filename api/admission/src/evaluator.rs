@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use futures::{StreamExt, stream};
+use futures::{FutureExt as _, StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use trow_api_oci::cooldown::{Consumer, Tenant, Use};
@@ -48,8 +48,8 @@ pub(super) struct ReviewContext<'a> {
     /// Collects the upstream images that the review allows.
     pub(super) admitted: &'a Mutex<Vec<AdmittedImage>>,
     pub(super) purpose: Purpose,
-    /// Whether the requester is one of Kubernetes' workload controllers.
-    pub(super) is_from_controller: bool,
+    /// The requester's name in Kubernetes. Empty outside a review.
+    pub(super) user: &'a str,
     pub(super) deadline: Instant,
 }
 
@@ -91,6 +91,9 @@ impl ImageEvaluator {
         };
         let pinned = if required.is_empty() { None } else { self.as_pinned(context, &image).await };
         let (target, mut age) = (pinned.as_ref().unwrap_or(&image), None);
+        let needs_scan = required.iter().any(|(_, needs)| needs.scan.is_some());
+        let replacement =
+            if needs_scan { self.is_replacement(context, target).boxed().await } else { Err(None) };
         // All names refer to the same image, so names with equal requirements can share their facts.
         let mut found: Option<(&RequiredFacts, Facts)> = None;
         for (name, needs) in &required {
@@ -102,7 +105,8 @@ impl ImageEvaluator {
             if let (Fact::Known(Some(found)), Some(minimum)) = (&facts.release_age, needs.release_age) {
                 age = Some((found.digest, minimum));
             }
-            facts.scan.is_from_controller = context.is_from_controller;
+            facts.scan.is_from_controller = replacement.is_ok();
+            facts.scan.operator_advice = replacement.clone().err().flatten();
             let decision = decide_with_facts(policy, &image, name, &mut facts);
             // A denial that only warns must not hide an enforced one for another name.
             match (decision.verdict, admitted.verdict) {

@@ -6,6 +6,7 @@
 mod signatures;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, stream};
 use parking_lot::Mutex;
@@ -15,8 +16,11 @@ use trow_api_oci::cooldown::Tenant;
 use trow_api_oci::migration::Migrations;
 use trow_api_oci::trust_roots;
 use trow_api_oci::upstreams::Upstreams;
+use trow_api_oci::workloads;
 use trow_api_policy::access::{Permissions, Verb};
-use trow_api_policy::image_policy::{DecidedBy, Decision, Denial, Fact, Labels, Policy, Scope, Verdict};
+use trow_api_policy::image_policy::{
+    DecidedBy, Decision, Denial, Fact, Labels, Policy, ScanCheck, Scope, Verdict,
+};
 use trow_api_spec::{ImageName, Prefixes, Repository};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
@@ -35,6 +39,9 @@ use crate::namespaces::Namespaces;
 use crate::policy_warnings::{self, PrivateUpstreams};
 use crate::scans::ScanResults;
 use crate::signature::{Purpose, Verifier};
+
+/// The timeout for the lookups of [`Explainer::check_scan`].
+const SCAN_CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A request to explain the decisions for a list of images.
 #[derive(Clone, Copy)]
@@ -158,6 +165,11 @@ impl Explainer {
                 "namespace labels are unavailable, so images are denied wherever a label selector could deny them: {why}"
             )
         });
+        let untracked = !policy.vulnerability_controllers().is_empty()
+            && workloads::started_in(&self.evaluator.sources.metadata.local(), "")?.is_none();
+        about_names.extend(untracked.then(|| {
+            "vulnerabilityControllers has no effect until running images are tracked: set retention.running = true".to_owned()
+        }));
         let expired = policy.check_exceptions(clock::now_seconds()).unwrap_or_default();
         Ok(policy.warnings().iter().cloned().chain(expired).chain(about_names).chain(about_labels).collect())
     }
@@ -188,7 +200,7 @@ impl Explainer {
             is_pod: false,
             admitted: &Mutex::default(),
             purpose,
-            is_from_controller: false,
+            user: "",
             deadline,
         };
         // Iterate by index, because the compiler rejects a closure over the references here.
@@ -196,6 +208,31 @@ impl Explainer {
         let images = stream::iter(each).buffered(IMAGE_CONCURRENCY).collect().await;
         let labels = if let Fact::Known(labels) = labels { Some(labels) } else { None };
         Ok(PolicyExplanation { images, labels, entry: scope.entry() })
+    }
+
+    /// Checks only the `vulnerabilities` condition of an image, if it has one. `own_host` counts as a name of this
+    /// registry.
+    ///
+    /// # Errors
+    /// Returns a message if the reference cannot be resolved.
+    pub async fn check_scan(
+        &self,
+        policy: &Policy,
+        namespace: &str,
+        image: &str,
+        own_host: Option<String>,
+    ) -> Result<Option<ScanCheck>, String> {
+        let deadline = Instant::now() + SCAN_CHECK_TIMEOUT;
+        let mut hosts = self.evaluator.other_hosts(policy).map_err(|error| error.to_string())?;
+        hosts.extend(own_host);
+        let (_, image) = self.evaluator.names.parse(image, &hosts).map_err(|error| error.to_string())?;
+        let scope =
+            policy.scope(namespace, &self.evaluator.sources.labels(policy, namespace, deadline).await);
+        let mut check = self.evaluator.check_scan(&scope, &image, deadline).await;
+        if let (Some(check), Fact::Unknown(why)) = (&mut check, scope.entry()) {
+            check.warnings.push(format!("the strictest condition was applied, because {why}"));
+        }
+        Ok(check)
     }
 
     async fn explain(

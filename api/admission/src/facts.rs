@@ -100,7 +100,7 @@ impl FactSources {
     }
 
     /// Returns the digest in the reference, or else the one that its tag resolves to.
-    async fn digest(&self, image: &ResolvedImage) -> Result<Option<Digest>, String> {
+    pub(super) async fn digest(&self, image: &ResolvedImage) -> Result<Option<Digest>, String> {
         match reference(&image.name) {
             Some(Reference::Digest(digest)) => Ok(Some(digest)),
             Some(tag) => self.resolve(image, &tag).await,
@@ -137,7 +137,7 @@ impl FactSources {
     }
 
     /// Returns the scan result of the manifest that a pull would return.
-    async fn scan_outcome(
+    pub(super) async fn scan_outcome(
         &self,
         purpose: Purpose,
         image: &ResolvedImage,

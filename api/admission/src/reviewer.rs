@@ -17,7 +17,6 @@ use crate::evaluator::{ImageEvaluator, ReviewContext};
 use crate::metrics::AdmissionMetrics;
 use crate::mutate;
 use crate::response::AdmissionResponse;
-use crate::scans::is_workload_controller;
 use crate::seen::SeenImages;
 use crate::signature::Purpose;
 
@@ -215,7 +214,7 @@ fn context<'a>(
         is_pod: review.is_pod,
         admitted,
         purpose: if review.request.is_dry_run() { Purpose::DryRun } else { Purpose::Run },
-        is_from_controller: is_workload_controller(&review.request.user_info.username),
+        user: &review.request.user_info.username,
         deadline: until.into(),
     }
 }

@@ -159,6 +159,10 @@ impl Upstreams for WithImports {
         self.cache.is_cached(name, digest)
     }
 
+    fn has_blobs<'a>(&'a self, name: &'a UpstreamName, manifest: Digest) -> BoxFuture<'a, bool> {
+        self.cache.has_blobs(name, manifest)
+    }
+
     fn blob_size<'a>(
         &'a self,
         name: &'a UpstreamName,

@@ -21,6 +21,7 @@ pub mod registry;
 pub mod router;
 pub mod trust_roots;
 pub mod upstreams;
+pub mod workloads;
 
 pub use auth::{AdminToken, Auth, AuthSettings};
 pub use http::drain_on_drop;

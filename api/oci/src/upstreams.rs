@@ -29,6 +29,11 @@ pub trait Upstreams: Send + Sync + 'static {
         None
     }
 
+    /// Returns a separate handle whose requests do not count as use of an image, if that makes a difference.
+    fn without_counting(&self) -> Option<Arc<dyn Upstreams>> {
+        None
+    }
+
     /// Returns a manifest. With `head`, the body is omitted and the other fields match what a GET would return at
     /// that moment. For an uncached manifest, it costs at most one HEAD request to the upstream.
     fn manifest<'a>(
@@ -51,6 +56,11 @@ pub trait Upstreams: Send + Sync + 'static {
 
     /// Returns whether the image can be pulled without the upstream, for at least one platform.
     fn is_cached<'a>(&'a self, _name: &'a UpstreamName, _digest: Digest) -> BoxFuture<'a, bool> {
+        Box::pin(async move { false })
+    }
+
+    /// Returns whether the config and every layer of a manifest are certainly cached for this repository.
+    fn has_blobs<'a>(&'a self, _name: &'a UpstreamName, _manifest: Digest) -> BoxFuture<'a, bool> {
         Box::pin(async move { false })
     }
 

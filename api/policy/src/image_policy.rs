@@ -34,7 +34,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use trow_raft_types::command::{MUTATE_LEVEL, PRESENCE_LEVEL, SCAN_LEVEL, TRUST_LEVEL};
+use trow_raft_types::command::{MUTATE_LEVEL, PRESENCE_LEVEL, SCAN_LEVEL, TRUST_LEVEL, WORKLOADS_LEVEL};
 
 pub use crate::yaml::LENGTH_MAX;
 pub use crate::yaml::reader::Invalid;
@@ -48,7 +48,7 @@ pub use schema::schema;
 pub use scope::{EffectivePolicy, Scope};
 pub use signers::{Attestation, check_name};
 pub use source_map::SourceMap;
-pub use vulnerabilities::{ScanFacts, ScanOutcome, ScanRequirement};
+pub use vulnerabilities::{ScanCheck, ScanFacts, ScanOutcome, ScanRequirement};
 
 use crate::signature::Signer;
 use crate::yaml::{Syntax, parse_document};
@@ -74,6 +74,7 @@ pub struct Policy {
     signers: Vec<(String, Signer)>,
     mutate: Mutate,
     exceptions: Vec<Exception>,
+    controllers: Vec<String>,
     /// Whether any section has a `vulnerabilities` condition.
     needs_scans: bool,
     /// Every value of `minimumReleaseAge`.
@@ -137,6 +138,9 @@ impl Policy {
             matches!(signer, Signer::Identity(it) if it.source_repository.as_ref().is_some_and(|it| it.lacks_scheme()))
         });
         let level = if has_bare_repository { PRESENCE_LEVEL } else { level };
+        let has_new_scan_fields =
+            document.controllers.is_some() || document.exceptions.iter().any(Exception::has_package);
+        let level = if has_new_scan_fields { WORKLOADS_LEVEL } else { level };
         let needs_scans = document.vulnerabilities().any(Option::is_some);
         let overrides = document.overrides.iter().enumerate();
         let overrides: Vec<_> = overrides.map(|(at, over)| top.with(&over.settings, Some(at))).collect();
@@ -151,6 +155,7 @@ impl Policy {
             signers: document.signers,
             mutate: document.mutate,
             exceptions: document.exceptions,
+            controllers: document.controllers.unwrap_or_default(),
             needs_scans,
             release_ages,
             warnings,
@@ -199,6 +204,11 @@ impl Policy {
     /// Returns whether any decision depends on a vulnerability scan.
     pub fn needs_scans(&self) -> bool {
         self.needs_scans
+    }
+
+    /// Returns the user names in `vulnerabilityControllers`.
+    pub fn vulnerability_controllers(&self) -> &[String] {
+        &self.controllers
     }
 
     /// Checks the end of each exception against `now`, in seconds since the Unix epoch, and returns a warning for each

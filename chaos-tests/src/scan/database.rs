@@ -15,21 +15,26 @@ pub const DATABASE: (&str, &str) = ("aquasecurity/trivy-db", "2");
 /// The repository and tag of the Java index on ghcr.io.
 pub const JAVA_DATABASE: (&str, &str) = ("aquasecurity/trivy-java-db", "1");
 
-/// Creates a Java index without entries.
+/// Creates a Java index. If there is a second argument, it lists that file as `org.example:plain` 1.0.
 const JAVA_INDEX: &str = "
-import sqlite3, sys
-sqlite3.connect(sys.argv[1]).executescript(
+import hashlib, sqlite3, sys
+index = sqlite3.connect(sys.argv[1])
+index.executescript(
     'create table artifacts(id integer primary key, group_id text, artifact_id text);'
-    'create table indices(artifact_id integer, version text, sha1 blob, archive_type text);')";
+    'create table indices(artifact_id integer, version text, sha1 blob, archive_type text);')
+for jar in sys.argv[2:]:
+    index.execute('insert into artifacts values (1, ?, ?)', ('org.example', 'plain'))
+    index.execute('insert into indices values (1, ?, ?, ?)', ('1.0', hashlib.sha1(open(jar, 'rb').read()).digest(), 'jar'))
+index.commit()";
 
 /// A critical vulnerability that has a fix.
 #[derive(Clone, Copy)]
 pub struct Advisory {
     /// The ID.
     pub id: &'static str,
-    source: &'static str,
-    package: &'static str,
-    versions: &'static str,
+    pub(super) source: &'static str,
+    pub(super) package: &'static str,
+    pub(super) versions: &'static str,
 }
 
 /// The vulnerability of [`Artifact::with_log4j`].
@@ -74,9 +79,15 @@ impl Scanner {
 
     /// Returns an empty Java index.
     pub fn java_database(&self) -> Result<Artifact> {
+        self.java_database_with(None)
+    }
+
+    /// Returns a Java index that identifies `jar` as `org.example:plain` 1.0.
+    pub fn java_database_with(&self, jar: Option<&[u8]>) -> Result<Artifact> {
         let dir = tempfile::tempdir()?;
-        let file = dir.path().join("trivy-java.db");
-        python(JAVA_INDEX, &[&file])?;
+        let (file, listed) = (dir.path().join("trivy-java.db"), dir.path().join("jar"));
+        std::fs::write(&listed, jar.unwrap_or_default())?;
+        python(JAVA_INDEX, &[&*file, &listed][..=usize::from(jar.is_some())])?;
         pack(
             "application/vnd.aquasec.trivy.javadb.layer.v1.tar+gzip",
             1,

@@ -18,6 +18,7 @@ scan: { enabled: true, database: tools/db:2, javaDatabase: tools/java:1, resourc
 /// The entries that the chart's notes ask for.
 const ISSUER: &str = r#"k8s: { kubernetes: true, audience: "trow" }"#;
 const RULE: &str = r#"- { who: ["k8s:trow/trow-scan"], cluster: [scan] }"#;
+const OPERATOR: &str = "system:serviceaccount:default:operator";
 const POLICY: &str = "version: 1\ndefault: allow\nvulnerabilities: { severity: critical, grace: 0s }\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -104,6 +105,33 @@ async fn worker_and_policy(kubernetes: Kubernetes) -> Result<()> {
     kubernetes.kubectl("rollout restart deployment web").await?;
     kubernetes.kubectl("rollout status deployment web --timeout=120s").await?;
 
+    // An operator creates Pods by itself, and may do so only with an image that has run in the namespace.
+    kubernetes
+        .kubectl("create clusterrolebinding operator --clusterrole=edit --serviceaccount=default:operator")
+        .await?;
+    kubernetes.kubectl("create namespace other").await?;
+    let run = |namespace| {
+        format!(
+            "run db --namespace={namespace} --image=trow.internal/shop/web:1 --dry-run=server --as={OPERATOR}"
+        )
+    };
+    until("the denial names the setting", WAIT_LIMIT, async || {
+        Ok(kubernetes.expect_failure(&run("default")).await?.contains("add it to vulnerabilityControllers"))
+    })
+    .await?;
+    trow.set_policy(&format!("{POLICY}vulnerabilityControllers: ['{OPERATOR}']\n")).await?;
+    until("the operator may replace a Pod", WAIT_LIMIT, async || {
+        Ok(kubernetes.kubectl(&run("default")).await.is_ok())
+    })
+    .await?;
+    until("the operator may not start the image elsewhere", WAIT_LIMIT, async || {
+        Ok(kubernetes.expect_failure(&run("other")).await?.contains("this one has not"))
+    })
+    .await?;
+    trow.expect_output("exec trow-0 -- trow who-uses shop/web:1", "now, idle").await?;
+    trow.expect_output("exec trow-0 -- trow vulns CVE-2099-7 --running", "(not in this registry), used by")
+        .await?;
+
     let until = &clock::timestamp(clock::now() + 2 * 24 * 3_600_000)[..10];
     let exception =
         format!("{{ id: CVE-2099-7, image: trow.internal/shop/*, until: {until}, reason: SEC-412 }}");
@@ -140,11 +168,8 @@ async fn large_search(kubernetes: Kubernetes) -> Result<()> {
                 .to_string(),
         )
         .await?;
-    trow.expect_output(
-        "exec trow-0 -- trow vulns --running --limit 0",
-        "Searched 1000 of 1000 running images",
-    )
-    .await?;
+    // The cluster's own images are not in this registry.
+    trow.expect_output("exec trow-0 -- trow vulns --running --limit 0", "Searched 1000 of 10").await?;
 
     let (admin, address, began) = (trow.admin().await?, trow.address().await?, Instant::now());
     let (_, output, error) = admin.run(&address, &["vulns", LOG4SHELL.id, "--running"]).await?;
@@ -152,7 +177,7 @@ async fn large_search(kubernetes: Kubernetes) -> Result<()> {
     kubernetes.log_step(format_args!("the search took {took:.2?}"));
     ensure!((0..100).all(|pod| output.contains(&format!("Pod default/app{pod}\n"))), "{output}{error}");
     ensure!(
-        output.matches(LOG4SHELL.id).count() == 100 && output.contains("Searched 1000 of 1000"),
+        output.matches(LOG4SHELL.id).count() == 100 && output.contains("Searched 1000 of 10"),
         "{output}"
     );
     timing::check("the search", took, Duration::from_secs(5))

@@ -4,7 +4,10 @@
 {{- $tls := .Values.tls.existingSecret }}
 {{- $defaults := include "trow.scanDefaults" . | fromYaml }}
 {{- $trivy := merge dict (($scan.trivy).image | default dict) $defaults.image }}
-{{- $resources := dig "resources" $defaults.resources $scan }}
+{{- $resources := dig "resources" $defaults.resources $scan | default dict | deepCopy }}
+{{- if not (hasKey (merge dict ($resources.requests | default dict) ($resources.limits | default dict)) "ephemeral-storage") }}
+{{- $_ := set $resources "requests" (merge (dict "ephemeral-storage" "10Gi") ($resources.requests | default dict)) }}
+{{- end }}
 {{- $scheduling := include "trow.podDefaults" . | fromYaml }}
 {{- with include "trow.stringMap" (list $scan.nodeSelector) }}{{ $_ := set $scheduling "nodeSelector" (fromYaml .) }}{{ end }}
 {{- with $scan.tolerations }}{{ $_ := set $scheduling "tolerations" (include "trow.stringValues" . | fromYamlArray) }}{{ end }}

@@ -55,7 +55,7 @@ use trow_scan::Scans;
 
 use super::audit::AuditQueries;
 use super::error::AdminError;
-use super::images::{Images, retention};
+use super::images::{Images, users};
 use super::metadata::READ_TIMEOUT;
 use super::request::Request;
 use super::router::Scope;
@@ -276,7 +276,7 @@ pub(crate) fn routes(routes: &mut Scope<'_, Repositories>) {
 }
 
 async fn list_users(r: Request<ListImageUsers, Repositories>) -> Result<WorkloadList, AdminError> {
-    retention::users(&r.steps(), r.state.images.settings, r.parameters()?).await
+    users::list(&r.steps(), r.state.images.settings, r.state.resolver.clone(), r.parameters()?).await
 }
 
 async fn list_repositories(

@@ -7,6 +7,7 @@ pub(super) mod purge;
 pub(super) mod retention;
 mod target;
 pub(super) mod undelete;
+pub(super) mod users;
 
 use trow_api_admin::types::gc::UntaggedUsage;
 use trow_api_oci::registry::cached_count::CachedCount;

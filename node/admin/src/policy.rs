@@ -20,7 +20,7 @@ use trow_cache::cooldown::ReleaseJobs;
 use trow_kubernetes::Origin;
 use trow_raft_consensus::{Metadata, ProposeError};
 use trow_raft_state::PolicyKind;
-use trow_raft_types::command::{MUTATE_LEVEL, PRESENCE_LEVEL, SCAN_LEVEL, TRUST_LEVEL};
+use trow_raft_types::command::{MUTATE_LEVEL, PRESENCE_LEVEL, SCAN_LEVEL, TRUST_LEVEL, WORKLOADS_LEVEL};
 use trow_raft_types::{Applied, Command, Outcome, Rejection, clock};
 
 pub use warnings::PolicyWarnings;
@@ -199,6 +199,7 @@ pub fn check_level(metadata: &Metadata, document: &str, policy: &Policy) -> Resu
     super::syntax::check(metadata, "policy", |syntax| Policy::parse_as(document, syntax))?;
     metadata.check_level(policy.level()).map_err(|error| {
         let what = match policy.level() {
+            WORKLOADS_LEVEL => "it has `vulnerabilityControllers` or an exception for a package",
             PRESENCE_LEVEL => "a `sourceRepository` has no scheme",
             MUTATE_LEVEL => "a rule or namespace has `mutate`",
             TRUST_LEVEL => "it has `minimumReleaseAge`, `identities` or `attestations`",

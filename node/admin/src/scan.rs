@@ -9,16 +9,21 @@ use futures::StreamExt as _;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use trow_api_admin::endpoints::scan::{
-    GetImageScan, GetScanSbom, GetScanStatus, PollScanQueue, RequestScan, SearchVulnerabilities, SubmitScan,
+    GetImageScan, GetScanAnalysis, GetScanDecision, GetScanSbom, GetScanStatus, PollScanQueue, RequestScan,
+    SearchVulnerabilities, SubmitScan,
 };
+use trow_api_admin::types::policy::DEFAULT_NAMESPACE;
 use trow_api_admin::types::scan::worker::{Accepted, DOCUMENT_MAX, ScanQueue};
-use trow_api_admin::types::scan::{ImageScan, ScanStatus};
+use trow_api_admin::types::scan::{ImageScan, ScanDecision, ScanStatus};
+use trow_api_admission::Explainer;
+use trow_api_policy::image_policy::{Mode, Policy, ScanCheck};
 use trow_blobs::gc;
 use trow_raft_consensus::blocking;
 use trow_scan::{ScanError, Scans};
 
 use super::error::AdminError;
 use super::images::retention::in_use_tracking;
+use super::metadata::read_or_stale;
 use super::request::{self, Request};
 use super::router::Scope;
 
@@ -31,32 +36,56 @@ pub struct Scanning {
     pub scans: Scans,
     /// Says whether running images are tracked.
     pub gc: gc::Settings,
+    /// Applies the image policy.
+    pub explainer: Explainer,
 }
 
 pub(crate) fn routes(routes: &mut Scope<'_, Scanning>) {
     routes.add(image);
     routes.add(request_scan);
+    routes.add(decision);
     routes.add(sbom);
     routes.add(search);
     routes.add(status);
     routes.add(poll);
     routes.add(submit);
+    routes.add(analysis);
 }
 
 async fn image(r: Request<GetImageScan, Scanning>) -> Result<ImageScan, Response> {
+    respond(&r, async { r.state.scans.image(&r.permissions, r.parameters()?).await.map_err(Into::into) })
+        .await
+}
+
+async fn request_scan(r: Request<RequestScan, Scanning>) -> Result<ImageScan, Response> {
+    respond(&r, async { Ok(r.state.scans.request_scan(&r.permissions, r.parameters()?).await?) }).await
+}
+
+async fn decision(r: Request<GetScanDecision, Scanning>) -> Result<ScanDecision, Response> {
     respond(&r, async {
-        r.state.scans.image(&r.permissions, r.parameters()?, false).await.map_err(Into::into)
+        let (query, (view, stale)) = (r.parameters()?, read_or_stale(&r.metadata).await);
+        let Some(document) = view.policy()?.map(|row| row.document) else {
+            return Ok(ScanDecision { stale, ..ScanDecision::default() });
+        };
+        drop(view);
+        let (image, host) = r.state.scans.reference(&r.permissions, &query).await?;
+        let policy = blocking(move || Policy::parse(&String::from_utf8_lossy(&document))).await;
+        let (policy, namespace) = (policy.map_err(AdminError::Policy)?, query.namespace.as_deref());
+        let check =
+            r.state.explainer.check_scan(&policy, namespace.unwrap_or(DEFAULT_NAMESPACE), &image, host).await;
+        Ok(match check.map_err(AdminError::Unavailable)? {
+            Some(ScanCheck { denial, mode, findings, warnings }) => {
+                let is_enforced = denial.is_some() && mode == Mode::Enforce;
+                ScanDecision { has_condition: true, denial, is_enforced, findings, warnings, stale }
+            }
+            None => ScanDecision { stale, ..ScanDecision::default() },
+        })
     })
     .await
 }
 
-async fn request_scan(r: Request<RequestScan, Scanning>) -> Result<ImageScan, Response> {
-    respond(&r, async {
-        let RequestScan { name, host } = r.parameters()?;
-        let query = GetImageScan { name, host, n: Some(0), ..GetImageScan::default() };
-        Ok(r.state.scans.image(&r.permissions, query, true).await?)
-    })
-    .await
+async fn analysis(r: Request<GetScanAnalysis, Scanning>) -> Result<Body, AdminError> {
+    Ok(Body::from_stream(r.state.scans.analysis(r.parameters()?.digest).await?))
 }
 
 async fn sbom(r: Request<GetScanSbom, Scanning>) -> Result<Body, Response> {

@@ -86,6 +86,8 @@ pub struct Cache {
     pub(crate) completer: Completer,
     reporter: Arc<PullReporter>,
     use_read_cache: bool,
+    /// Whether a request for a manifest postpones its expiry.
+    counts_use: bool,
     /// The source of the requests. `None` for this node's own lookups.
     client: Option<Client>,
     /// The task that learns from other nodes which repositories have ever had credentials.
@@ -182,6 +184,7 @@ impl Cache {
             completer,
             reporter,
             use_read_cache: true,
+            counts_use: true,
             client: None,
             credential_sync: logins,
             egress_watch,
@@ -310,6 +313,10 @@ impl Upstreams for Cache {
         Some(Arc::new(Cache { client: Some(Client::Mirror), ..self.clone() }))
     }
 
+    fn without_counting(&self) -> Option<Arc<dyn Upstreams>> {
+        Some(Arc::new(Cache { client: None, counts_use: false, ..self.without_read_cache() }))
+    }
+
     fn manifest<'a>(
         &'a self,
         name: &'a UpstreamName,
@@ -319,7 +326,10 @@ impl Upstreams for Cache {
         Box::pin(async move {
             self.wait_for_index().await?;
             let began = Instant::now();
-            let pulled = self.manifests.manifest(name, reference, head).await;
+            let pulled = match self.counts_use {
+                true => self.manifests.manifest(name, reference, head).await,
+                false => self.manifests.uncounted(name, reference, head).await,
+            };
             if let (Err(error), Reference::Digest(digest), Some(client)) = (&pulled, reference, self.client) {
                 self.reporter.failed(client, name, *digest, began, error).boxed().await;
             }
@@ -340,6 +350,17 @@ impl Upstreams for Cache {
         Box::pin(
             async move { self.completer.cached_platforms(name, digest).await.is_ok_and(|it| !it.is_empty()) },
         )
+    }
+
+    fn has_blobs<'a>(&'a self, name: &'a UpstreamName, manifest: Digest) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let images = self.local_manifests.platform_images(name.as_stored(), manifest).unwrap_or_default();
+            let blobs: std::collections::BTreeMap<_, _> = images.iter().flat_map(|it| it.blobs()).collect();
+            // A blob that is declared as empty never counts as missing.
+            !blobs.is_empty()
+                && blobs.values().all(|size| *size > 0)
+                && self.blobs.missing(name, blobs).await.blobs.is_empty()
+        })
     }
 
     fn blob_size<'a>(

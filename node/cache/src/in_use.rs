@@ -19,8 +19,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use trow_api_admin::types::platform::Platform;
+use trow_api_oci::workloads::repository_of;
 use trow_api_spec::pattern::Pattern;
-use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
+use trow_api_spec::repository_resolver::RepositoryResolver;
 use trow_api_spec::{ImageName, Repository, UpstreamName};
 use trow_blobs::gc::in_use::{ListNamedImages, NamedUse, USERS_MAX};
 use trow_cluster::call::PeerCalls;
@@ -180,19 +181,12 @@ fn platforms(used: &NamedUse) -> Vec<Platform> {
 }
 
 /// Returns the upstream image that a workload's reference names, or `None` for a pushed image. `addresses` are those of
-/// the members. A name that starts with `f/<host>/` counts under any host, as this registry may have unlisted addresses.
+/// the members.
 pub(crate) fn upstream_image(
     resolver: &RepositoryResolver,
     addresses: &[String],
     image: ImageName,
 ) -> Option<Image> {
-    let reference = image.digest.map(Reference::Digest).or(image.tag.map(Reference::Tag))?;
-    let host = image.host.as_str();
-    let is_own =
-        matches!(resolver.namespace(Some(host)), Ok(Namespace::Own)) || addresses.iter().any(|it| it == host);
-    match resolver.resolve(&image.path, &Namespace::Own) {
-        Ok(Repository::Upstream(name)) if is_own || image.path.is_cached() => Some((name, reference)),
-        _ if is_own => None,
-        _ => Some((UpstreamName::new(image.host, &image.path)?, reference)),
-    }
+    let Repository::Upstream(name) = repository_of(resolver, addresses, &image)? else { return None };
+    Some((name, image.digest.map(Reference::Digest).or(image.tag.map(Reference::Tag))?))
 }

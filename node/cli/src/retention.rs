@@ -153,8 +153,11 @@ impl WhoUses {
         self.common.print(&found, |found| {
             let mut table = Table::new(["WORKLOAD", "DIGEST", "SEEN"]);
             for one in &found.users {
-                let seen =
-                    one.gone_ms.map_or_else(|| "now".to_owned(), |ms| format!("{} ago", human_duration(ms)));
+                let seen = match one.gone_ms {
+                    Some(ms) => format!("{} ago", human_duration(ms)),
+                    None if one.is_idle => "now, idle".to_owned(),
+                    None => "now".to_owned(),
+                };
                 table.row([one.user.clone(), one.digest.to_string(), seen]);
             }
             match (found.running, found.users.is_empty()) {

@@ -6,6 +6,7 @@ mod worker;
 
 use clap::Subcommand;
 use futures::TryStreamExt as _;
+use trow_api_admin::client::IntoCall;
 use trow_api_admin::endpoints::scan::{GetScanSbom, GetScanStatus};
 use trow_api_admin::text::human_duration;
 use trow_api_admin::types::scan::ScanStatus;
@@ -25,8 +26,8 @@ pub(crate) use image::findings_table;
 pub enum Scan {
     /// Scan an image unless its result is current, and list its vulnerabilities
     #[command(
-        after_help = "Exit codes: 0 no finding reaches --severity; 1 a finding does, or there is no current \
-                            result; 2 invalid arguments; 3 server unreachable or no quorum."
+        after_help = "Exit codes: 0 no finding reaches --severity; 1 a finding does, --policy denies the image, or \
+                            there is no current result; 2 invalid arguments; 3 server unreachable or no quorum."
     )]
     Image(image::ScanImage),
     /// Print the SBOM of a scanned image as CycloneDX JSON
@@ -70,12 +71,17 @@ fn registry_host(server: &Server) -> Result<Option<String>, Failure> {
     Ok(Some(address::registry_host(&server.connection()?.base).to_owned()))
 }
 
-async fn download_sbom(client: &Client, request: GetScanSbom) -> Result<Vec<u8>, Failure> {
+/// Downloads a compressed SBOM or analysis.
+async fn download(client: &Client, request: impl IntoCall) -> Result<Vec<u8>, Failure> {
     let (mut chunks, mut compressed) = (client.download(request).await?, Vec::new());
     while let Some(chunk) = chunks.try_next().await?.filter(|_| compressed.len() <= 2 * DOCUMENT_MAX) {
         compressed.extend_from_slice(&chunk);
     }
-    trow_scan::decompress(&compressed)
+    Ok(compressed)
+}
+
+async fn download_sbom(client: &Client, request: GetScanSbom) -> Result<Vec<u8>, Failure> {
+    trow_scan::decompress(&download(client, request).await?)
         .map_err(|why| Failure::Failed(format!("failed to read the SBOM: {why}")))
 }
 
@@ -85,12 +91,12 @@ fn format_status(status: &ScanStatus) -> String {
     let seen = worker
         .zip(status.contact)
         .map(|(it, at)| format!("{}, last recorded contact {} ago", it.scanner, age(at)));
-    let database = worker
-        .and_then(|it| it.database)
-        .map(|date| format!("{}, {} old", clock::timestamp(date), age(date)));
+    let dated = |date: u64| format!("{}, {} old", clock::timestamp(date), age(date));
+    let database = worker.and_then(|it| it.database).map(dated);
     let mut sections = vec![fields([
         ("worker", seen.or_else(|| Some("none".to_owned()))),
         ("database", database.or_else(|| Some("none".to_owned()))),
+        ("Java index", worker.and_then(|it| it.java_database).map(dated)),
         ("database error", worker.and_then(|it| it.error.clone())),
         ("watched", Some(status.watched.to_string())),
         ("queue", Some(status.queue.to_string())),

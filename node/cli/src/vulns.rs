@@ -19,12 +19,13 @@ const WORST_SHOWN: usize = 50;
 /// `trow vulns`.
 #[derive(Debug, Args)]
 pub struct Vulns {
-    /// ID of a vulnerability, such as CVE-2021-44228 [default: list the worst images, running ones first]
+    /// ID of a vulnerability, such as CVE-2021-44228, or a package's name [default: list the worst images, running ones
+    /// first]
     id: Option<String>,
-    /// Search for packages whose name contains this text, with or without vulnerabilities
+    /// Search for packages whose name or source package contains this text, with or without vulnerabilities
     #[arg(long, value_name = "TEXT")]
     package: Option<String>,
-    /// Search only the images that Kubernetes workloads use; needs `cluster: [view]`
+    /// List only the images of workloads that run or will run; needs `cluster: [view]`
     #[arg(long)]
     running: bool,
     /// Number of images to list [default: all matches of a search, or else 50]
@@ -85,7 +86,8 @@ fn packages(images: &[AffectedImage]) -> Table {
     let mut table = Table::new(["IMAGE", "PACKAGE", "VULNERABILITY", "FIXED IN", "USED BY"]);
     for image in images {
         for it in &image.packages {
-            let package = format!("{} {}", it.package.name, it.package.version);
+            let source = Some(&it.package.source).filter(|it| !it.is_empty()).map(|it| format!(" ({it})"));
+            let package = format!("{} {}{}", it.package.name, it.package.version, source.unwrap_or_default());
             let id = it.id.as_ref().zip(it.severity).map(|(id, severity)| format!("{id} ({severity})"));
             table.optional_row([Some(image.name()), Some(package), id, it.fixed_in.clone(), image.used_by()]);
         }

@@ -109,6 +109,7 @@ fn packages(image: &AffectedImage) -> Markup {
         @for it in &image.packages {
             div {
                 bdi { (it.package.name) " " (it.package.version) }
+                @if !it.package.source.is_empty() { " (" bdi { (it.package.source) } ")" }
                 @if let Some((id, severity)) = it.id.as_ref().zip(it.severity) {
                     span.soft {
                         ": " bdi { (id) } ", " (severity) ", "
@@ -130,6 +131,7 @@ fn worker(status: &ScanStatus) -> Markup {
             div { dt { "Scanner" } dd.wrap { (worker.map_or("none", |it| &it.scanner)) } }
             @if let Some(at) = status.contact { div { dt { "Last recorded contact" } dd { (markup::time(at)) } } }
             @if let Some(date) = worker.and_then(|it| it.database) { div { dt { "Database" } dd { (markup::time(date)) } } }
+            @if let Some(date) = worker.and_then(|it| it.java_database) { div { dt { "Java index" } dd { (markup::time(date)) } } }
             div { dt { "Waiting" } dd { (number(status.queue)) } }
             div { dt { "Failed" } dd { (number(status.failed)) } }
         }

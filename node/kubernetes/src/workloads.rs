@@ -13,6 +13,7 @@ use futures::future::join_all;
 use kube::api::DynamicObject;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
+use trow_api_oci::workloads::{ImageUse, Listing};
 use trow_blobs::gc::in_use::{NamedImages, USERS_MAX, Workloads};
 use trow_raft_consensus::Metadata;
 
@@ -104,6 +105,33 @@ impl WorkloadWatch {
             }
         }
         Some(named)
+    }
+
+    /// Returns all workloads of every image, or `None` unless all kinds of workloads are known.
+    pub fn listing(&self) -> Option<Listing> {
+        let nodes = current(&self.nodes).map(|nodes| platforms::Nodes::new(nodes.by_name.clone()));
+        let mut listing = Listing::new();
+        for kind in &self.kinds {
+            let objects = current(kind)?;
+            let newest = lifecycle::newest_revisions(objects.by_name.values().map(|it| &it.lifecycle));
+            for (name, Workload { namespace, containers, placement, lifecycle }) in &objects.by_name {
+                let will_start = lifecycle.will_start(&newest);
+                let platforms = nodes.as_ref().filter(|_| will_start).map(|nodes| placement.platforms(nodes));
+                for Container { written, reported, .. } in
+                    containers.iter().filter(|it| !it.written.is_empty())
+                {
+                    let image = ImageUse {
+                        namespace: namespace.clone(),
+                        reported: *reported,
+                        image: written.clone(),
+                    };
+                    let users = listing.entry(image).or_default();
+                    if will_start { &mut users.running } else { &mut users.idle }.insert(name.clone());
+                    users.platforms.extend(platforms.iter().flatten().cloned());
+                }
+            }
+        }
+        Some(listing)
     }
 
     /// Watches while this node is the leader. Never returns.

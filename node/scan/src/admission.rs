@@ -1,16 +1,21 @@
 //! Looks up scan results for admission reviews, which never wait for a scan.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use trow_api_admin::text::human_duration;
+use trow_api_admin::types::platform::Platform;
 use trow_api_admission::ScanResults;
 use trow_api_admission::signature::Purpose;
+use trow_api_oci::workloads;
 use trow_api_policy::image_policy::{ScanOutcome, ScanRequirement};
+use trow_api_policy::retention::running;
 use trow_api_policy::vulnerability::Report;
 use trow_api_spec::Repository;
+use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Reference, RepoName, clock};
 
 use crate::image::{self, Part, summarize};
@@ -60,7 +65,7 @@ impl Default for ReportCache {
 fn for_review(json: &[u8]) -> serde_json::Result<Arc<Report>> {
     let mut findings = serde_json::from_slice::<Report>(json)?.findings;
     for it in &mut findings {
-        [it.title, it.package.path, it.package.purl] = Default::default();
+        [it.title, it.package.source, it.package.path, it.package.purl] = Default::default();
     }
     findings.shrink_to_fit();
     Ok(Arc::new(Report { findings, ..Report::default() }))
@@ -132,10 +137,51 @@ impl Scans {
     }
 }
 
+/// Returns whether containers have started in the namespace with this digest, or with all the manifests that are scanned
+/// for it. A runtime may report one of those, or another index that lists them. Blocks.
+fn has_run(
+    view: &View,
+    platforms: &[Platform],
+    namespace: &str,
+    digest: Digest,
+) -> Result<Option<bool>, StateError> {
+    let Some(started) = workloads::started_in(view, namespace)? else { return Ok(None) };
+    let parts_of = |digest: Digest| {
+        let mut all = BTreeSet::new();
+        for repo in view.repos_with_manifest(&digest)? {
+            all.extend(image::parts(view, &repo, digest, platforms)?.iter().map(|part| part.digest));
+        }
+        Ok::<_, StateError>(all)
+    };
+    if started.contains(&digest) {
+        return Ok(Some(true));
+    }
+    let parts = parts_of(digest)?;
+    for part in &parts {
+        let mut has_run = false;
+        for image in running::images_with(view, *part)?.intersection(&started) {
+            has_run |= parts_of(*image)?.contains(part);
+        }
+        if !has_run {
+            return Ok(Some(false));
+        }
+    }
+    Ok(Some(!parts.is_empty()))
+}
+
 #[async_trait]
 impl ScanResults for Scans {
     fn is_enabled(&self) -> bool {
         self.parts.settings.enabled
+    }
+
+    async fn has_run(&self, namespace: &str, digest: Digest) -> Result<bool, String> {
+        let namespace = namespace.to_owned();
+        match self.read(move |view, settings| has_run(view, &settings.platforms, &namespace, digest)).await {
+            Ok(Some(has_run)) => Ok(has_run),
+            Ok(None) => Err("running images are not tracked: set retention.running = true".to_owned()),
+            Err(error) => Err(error.to_string()),
+        }
     }
 
     async fn look_up(

@@ -1,6 +1,7 @@
-//! Stores an SBOM and a report as the two layers of an untagged artifact, so that they are replicated, repaired and
-//! backed up like any blob.
+//! Stores an SBOM, a report and an analysis as the layers of an untagged artifact, so that they are replicated,
+//! repaired and backed up like any blob.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read as _, Write as _};
 use std::sync::{Arc, LazyLock};
 
@@ -9,11 +10,11 @@ use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use futures::{TryStreamExt as _, stream};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use trow_api_admin::types::scan::worker::DOCUMENT_MAX;
 use trow_api_oci::ByteStream;
-use trow_api_oci::records::UpdateError;
+use trow_api_oci::records::{Record as _, UpdateError};
 use trow_api_policy::vulnerability::Report;
 use trow_api_spec::manifest::parse::parse;
 use trow_raft_consensus::blocking;
@@ -22,12 +23,13 @@ use trow_raft_types::command::SYSTEM;
 use trow_raft_types::name::SCAN_RESULTS_REPO;
 use trow_raft_types::{Applied, Command, Digest, Outcome, RepoName};
 
-use crate::records::Scan;
+use crate::records::{Scan, ScanResult};
 use crate::{ScanError, Scans};
 
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
-/// Not the usual `{}`, because purging any artifact with that config would then also affect these.
-pub(crate) const CONFIG: Bytes = Bytes::from_static(br#"{"io.trow.scan":1}"#);
+const REPORT_TYPE: &str = "application/vnd.trow.scan.report.v1+json+gzip";
+/// The config that all artifacts share if an earlier version stored them.
+pub(crate) const SHARED_CONFIG: Bytes = Bytes::from_static(br#"{"io.trow.scan":1}"#);
 
 /// The repository of the artifacts.
 pub(crate) static REPO: LazyLock<RepoName> =
@@ -55,7 +57,52 @@ pub fn decompress(data: &[u8]) -> io::Result<Vec<u8>> {
 /// Returns whether the artifact of a scan can still be read.
 pub(crate) fn is_intact(view: &View, scan: &Scan) -> Result<bool, StateError> {
     let has = |blob| Ok::<_, StateError>(view.blob(blob)?.is_some_and(|row| !row.lost));
-    Ok(has(&scan.report)? && has(&scan.sbom)? && view.manifest(&REPO, &scan.artifact)?.is_some())
+    let has_analysis = scan.analysis.as_ref().map_or(Ok(true), has)?;
+    Ok(has(&scan.report)?
+        && has(&scan.sbom)?
+        && has_analysis
+        && view.manifest(&REPO, &scan.artifact)?.is_some())
+}
+
+/// Returns the config of a manifest's artifacts. Its digest leads to all of them, including the replaced ones.
+fn config_for(manifest: &Digest) -> Bytes {
+    format!(r#"{{"io.trow.scan":1,"manifest":"{manifest}"}}"#).into()
+}
+
+/// Returns the artifacts and blobs that a purge of these manifests must also remove, because SBOMs and analyses contain
+/// an image's labels and environment. Reports contain neither, and other images may share them.
+///
+/// # Errors
+/// Fails if the metadata store cannot be read.
+pub fn purge_of(
+    view: &View,
+    manifests: impl IntoIterator<Item = Digest>,
+) -> Result<(BTreeSet<(RepoName, Digest)>, BTreeSet<Digest>), StateError> {
+    let (mut artifacts, mut blobs) = (BTreeSet::new(), BTreeSet::new());
+    for manifest in manifests {
+        let sbom =
+            ScanResult::get(view, &manifest.to_string())?.and_then(|it| it.value.scan).map(|it| it.sbom);
+        for blob in sbom.into_iter().chain([Digest::sha256(&config_for(&manifest))]) {
+            artifacts
+                .extend(view.manifests_referencing(&blob)?.into_iter().filter(|(repo, _)| *repo == *REPO));
+        }
+    }
+    for (repo, artifact) in &artifacts {
+        let body = match view.body(artifact)? {
+            Some(body) => Some(body),
+            None => view.deleted(repo, artifact)?.map(|deleted| deleted.body),
+        };
+        let parsed: Value = body.and_then(|body| serde_json::from_slice(&body).ok()).unwrap_or_default();
+        let layers =
+            parsed["layers"].as_array().into_iter().flatten().filter(|it| it["mediaType"] != REPORT_TYPE);
+        blobs.extend(layers.filter_map(|layer| layer["digest"].as_str()?.parse::<Digest>().ok()));
+    }
+    for blob in blobs.clone() {
+        if !view.manifests_referencing(&blob)?.iter().all(|user| artifacts.contains(user)) {
+            blobs.remove(&blob);
+        }
+    }
+    Ok((artifacts, blobs))
 }
 
 pub(crate) fn accepted(applied: Applied) -> Result<(), ScanError> {
@@ -82,23 +129,30 @@ impl Scans {
         accepted(stored.map_err(failed)?).map(|()| digest)
     }
 
-    /// Stores the manifest for two stored blobs, and returns its digest.
-    pub(crate) async fn store_artifact(&self, sbom: Digest, report: Digest) -> Result<Digest, ScanError> {
-        let config = self.store_blob(CONFIG).await?;
+    /// Stores the artifact of the manifest `of` for its stored blobs, and returns its digest.
+    pub(crate) async fn store_artifact(
+        &self,
+        of: &Digest,
+        [sbom, report]: [Digest; 2],
+        analysis: Option<Digest>,
+    ) -> Result<Digest, ScanError> {
+        let config = self.store_blob(config_for(of)).await?;
         let descriptor = |media_type: &str, digest: Digest| {
             Ok::<_, ScanError>(
                 json!({ "mediaType": media_type, "digest": digest, "size": self.size(&digest)? }),
             )
         };
+        let mut layers =
+            vec![descriptor("application/vnd.cyclonedx+json+gzip", sbom)?, descriptor(REPORT_TYPE, report)?];
+        if let Some(analysis) = analysis {
+            layers.push(descriptor("application/vnd.trow.scan.analysis.v1.tar+gzip", analysis)?);
+        }
         let manifest = json!({
             "schemaVersion": 2,
             "mediaType": MANIFEST_TYPE,
             "artifactType": "application/vnd.trow.scan.v1",
             "config": descriptor("application/vnd.trow.scan.config.v1+json", config)?,
-            "layers": [
-                descriptor("application/vnd.cyclonedx+json+gzip", sbom)?,
-                descriptor("application/vnd.trow.scan.report.v1+json+gzip", report)?,
-            ],
+            "layers": layers,
         });
         let bytes = Bytes::from(manifest.to_string());
         let digest = Digest::sha256(&bytes);

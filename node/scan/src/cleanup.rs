@@ -11,7 +11,8 @@ use trow_raft_types::limits::{RECORD_CHANGES_MAX, STEP};
 use trow_raft_types::{Command, Digest, RecordChange, clock};
 
 use crate::ScanError;
-use crate::artifact::{CONFIG, REPO, accepted};
+use crate::artifact::{REPO, SHARED_CONFIG, accepted};
+use crate::pulled::Pulled;
 use crate::records::{DAY, MINUTE, ScanRequest, ScanResult};
 
 /// The schedule. The job also runs while scanning is disabled, so that no result outlives its image.
@@ -61,8 +62,8 @@ fn lost(view: &View) -> Result<Vec<Command>, StateError> {
     for row in Page::all(|from| view.links_of(&REPO, from)) {
         blobs.insert(row?.0);
     }
-    // All artifacts share the config, which the next result stores again.
-    blobs.remove(&Digest::sha256(&CONFIG));
+    // Purging it would remove intact results.
+    blobs.remove(&Digest::sha256(&SHARED_CONFIG));
     let mut purges = Vec::new();
     for blob in blobs {
         if view.blob(&blob)?.is_some_and(|row| row.lost)
@@ -78,7 +79,7 @@ fn lost(view: &View) -> Result<Vec<Command>, StateError> {
 }
 
 fn unused(view: &View, now: u64) -> Result<(Vec<RecordChange>, Vec<Digest>), StateError> {
-    let (mut results, mut removals, mut named) = (Vec::new(), Vec::new(), HashSet::new());
+    let (mut results, mut removals, mut named) = (Vec::new(), Pulled::unused(view)?, HashSet::new());
     ScanResult::scan(view, |key, stored| {
         let is_backing_off = stored.value.scan.is_none() && stored.value.is_backing_off(now);
         results.push((

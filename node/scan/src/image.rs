@@ -9,6 +9,8 @@ use trow_api_policy::vulnerability::Gap;
 use trow_raft_state::{ManifestRow, StateError, View};
 use trow_raft_types::{Digest, RepoName};
 
+use crate::names::pull_name;
+use crate::pulled::Pulled;
 use crate::records::ScanResult;
 
 /// The maximum number of manifests that one image may consist of, including nested indexes.
@@ -19,6 +21,7 @@ const IMAGE_CONFIGS: [&str; 2] =
 /// A manifest that is scanned for an image.
 #[derive(Clone, Debug)]
 pub(crate) struct Part {
+    pub(crate) repo: RepoName,
     pub(crate) digest: Digest,
     pub(crate) platform: Option<Platform>,
     /// False for a platform of an upstream image that has not been cached yet.
@@ -83,9 +86,7 @@ pub(crate) fn parts(
             return Ok(Vec::new());
         }
         match view.manifest(repo, &digest)? {
-            None if digest != root => {
-                parts.push(Part { digest, platform, is_present: false, lacks_sibling: false })
-            }
+            None if digest != root => parts.push(Part { platform, ..Part::new(repo, digest, false) }),
             None => {}
             Some(row) if is_index(&row) => {
                 let (children, lacks_one) = select(view, repo, Fields::read(view, &digest)?, wanted)?;
@@ -93,7 +94,7 @@ pub(crate) fn parts(
                 next.extend(children.into_iter().rev().filter(|(child, _)| seen.insert(*child)));
             }
             Some(_) if Fields::read(view, &digest)?.is_image() => {
-                parts.push(Part { digest, platform, is_present: true, lacks_sibling: false });
+                parts.push(Part { platform, ..Part::new(repo, digest, true) });
             }
             // A runtime would pick this manifest, so a result for the other ones must not stand for the image.
             Some(_) if platform.is_some() => return Ok(Vec::new()),
@@ -132,15 +133,57 @@ fn select(
     Ok((children, lacks_one))
 }
 
+/// Returns the platforms of the image `root` that `parts` does not include, with their manifests.
+pub(crate) fn other_platforms(
+    view: &View,
+    repo: &RepoName,
+    root: Digest,
+    parts: &[Part],
+) -> Result<Vec<(Digest, Platform)>, StateError> {
+    let (mut others, mut next, mut seen) = (Vec::new(), vec![root], BTreeSet::from([root]));
+    while let Some(index) = next.pop().filter(|_| seen.len() <= MANIFESTS_MAX) {
+        if !view.manifest(repo, &index)?.is_some_and(|row| is_index(&row)) {
+            continue;
+        }
+        for Descriptor { digest, platform, .. } in Fields::read(view, &index)?.manifests.into_iter().flatten()
+        {
+            match Platform::deserialize(platform).map(Platform::normalized) {
+                _ if parts.iter().any(|part| part.digest == digest) => {}
+                Ok(platform) if platform.to_string().starts_with("unknown/") => {}
+                Ok(platform) => others.push((digest, platform)),
+                Err(_) => next.extend(seen.insert(digest).then_some(digest)),
+            }
+        }
+    }
+    Ok(others)
+}
+
 impl Part {
-    /// Returns the manifest's result. An upstream can list any digest in an index, so the result of a manifest that
-    /// only another repository has is withheld.
+    pub(crate) fn new(repo: &RepoName, digest: Digest, is_present: bool) -> Part {
+        Part { repo: repo.clone(), digest, platform: None, is_present, lacks_sibling: false }
+    }
+
+    /// Returns the manifest's result. An upstream can serve a copy of any manifest, or list its digest, so the result is
+    /// withheld from a repository that has never had the blobs.
     pub(crate) fn result(&self, view: &View) -> Result<ScanResult, StateError> {
         let mut result = ScanResult::of(view, &self.digest)?;
-        if let Some(scan) = result.scan.as_mut().filter(|_| self.lacks_sibling) {
-            scan.gaps.push(Gap::MissingPlatform);
+        let Some(scan) = &mut result.scan else { return Ok(result) };
+        scan.gaps.extend(self.lacks_sibling.then_some(Gap::MissingPlatform));
+        let is_source = || match &scan.repo {
+            Some(source) => Ok::<_, StateError>(*source == pull_name(&self.repo)),
+            None => Ok(view.repos_with_manifest(&self.digest)?.len() == 1),
+        };
+        let is_shared = self.is_present && (is_source()? || self.has_blobs(view)?);
+        Ok(if is_shared { result } else { ScanResult { scan: None, ..result } })
+    }
+
+    /// Returns whether the repository has the manifest's blobs. A cached one must have had them.
+    pub(crate) fn has_blobs(&self, view: &View) -> Result<bool, StateError> {
+        if self.repo.is_cached() {
+            return Pulled::exists(view, &self.repo, &self.digest);
         }
-        Ok(if self.is_present { result } else { ScanResult { scan: None, ..result } })
+        let Some(row) = view.manifest(&self.repo, &self.digest)? else { return Ok(false) };
+        row.blobs.iter().try_fold(true, |all, blob| Ok(all && view.link(&self.repo, blob)?.is_some()))
     }
 }
 

@@ -1,10 +1,12 @@
 //! Lists the images of all repositories with the workloads that use them.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
+use trow_api_admin::types::platform::Platform;
 use trow_api_oci::records::Record as _;
+use trow_api_oci::workloads::{ImagesInUse, UsedImage, Users};
+use trow_api_spec::repository_resolver::RepositoryResolver;
 use trow_raft_state::{Page, StateError, View};
-use trow_raft_types::command::RunningImage;
 use trow_raft_types::{Digest, RepoKind, RepoName, Tag, clock};
 
 use crate::image::{self, Part};
@@ -22,6 +24,12 @@ pub(crate) struct Inventory {
     pub(crate) images: Vec<Image>,
     /// The manifests that have a result and are not watched, oldest database first.
     pub(crate) unwatched_results: Vec<Digest>,
+    /// The images and platforms that workloads use, but that no repository has, by name.
+    pub(crate) missing: BTreeMap<String, UsedImage>,
+    /// Whether every image that a workload uses is included.
+    pub(crate) knows_all_running: bool,
+    /// The cached manifests whose blobs have not been seen.
+    pub(crate) not_pulled: Vec<(RepoName, Digest)>,
 }
 
 /// A container image in one repository.
@@ -30,10 +38,13 @@ pub(crate) struct Image {
     pub(crate) repo: RepoName,
     pub(crate) digest: Digest,
     pub(crate) tag: Option<Tag>,
-    /// Empty for a running image that cannot be scanned.
+    /// Empty for an image in use that cannot be scanned.
     pub(crate) parts: Vec<Part>,
-    pub(crate) workloads: BTreeSet<String>,
-    pub(crate) is_running: bool,
+    /// Whether it also has platforms that are not among its parts.
+    pub(crate) has_other_platforms: bool,
+    pub(crate) users: Users,
+    /// Whether its repository matches `scan.repos`.
+    pub(crate) is_selected: bool,
     pub(crate) is_watched: bool,
     /// The log index of the push.
     order: u64,
@@ -43,23 +54,36 @@ struct Reader<'r> {
     view: &'r View,
     settings: &'r Settings,
     now: u64,
-    running: BTreeMap<Digest, Vec<RunningImage>>,
+    in_use: ImagesInUse,
     images: Vec<Image>,
+    not_pulled: Vec<(RepoName, Digest)>,
     /// The manifests that `images` covers.
     listed: HashSet<(RepoName, Digest)>,
 }
 
+impl Image {
+    /// Returns whether a workload runs it or will.
+    pub(crate) fn is_running(&self) -> bool {
+        !self.users.running.is_empty()
+    }
+}
+
 impl Inventory {
     /// Reads the list. Blocks.
-    pub(crate) fn read(view: &View, settings: &Settings) -> Result<Inventory, StateError> {
-        Inventory::read_at(view, settings, clock::now())
+    pub(crate) fn read(
+        view: &View,
+        settings: &Settings,
+        names: &RepositoryResolver,
+    ) -> Result<Inventory, StateError> {
+        Inventory::read_at(view, settings, names, clock::now())
     }
 
-    pub(crate) fn read_at(view: &View, settings: &Settings, now: u64) -> Result<Inventory, StateError> {
-        let mut running: BTreeMap<Digest, Vec<RunningImage>> = BTreeMap::new();
-        for row in view.running(None)?.into_iter().filter(|row| row.gone_since.is_none()) {
-            running.entry(row.digest).or_default().push(row);
-        }
+    pub(crate) fn read_at(
+        view: &View,
+        settings: &Settings,
+        names: &RepositoryResolver,
+        now: u64,
+    ) -> Result<Inventory, StateError> {
         let mut results = Vec::new();
         ScanResult::scan(view, |key, stored| {
             results.extend(
@@ -68,34 +92,72 @@ impl Inventory {
         })?;
         results.sort_unstable();
 
-        let mut reader = Reader { view, settings, now, running, images: Vec::new(), listed: HashSet::new() };
+        let (in_use, images, not_pulled) = (ImagesInUse::read(view, names)?, Vec::new(), Vec::new());
+        let mut reader = Reader { view, settings, now, in_use, images, not_pulled, listed: HashSet::new() };
+        reader.add_running_platforms()?;
         for repo in view.repos(None, usize::MAX)?.into_iter().chain(view.cached_repos(None, usize::MAX)?) {
             reader.add_tagged(&repo)?;
             reader.add_roots(&repo)?;
         }
-        reader.add_untagged(reader.running.keys().copied().collect())?;
+        reader.add_untagged(reader.in_use.present.keys().copied().collect())?;
         reader.add_untagged(results.iter().map(|(_, digest)| *digest).collect())?;
 
-        let mut images = reader.images;
-        images.sort_by_key(|image| std::cmp::Reverse((image.is_running, image.order)));
+        let Reader { mut images, in_use, not_pulled, .. } = reader;
+        images.sort_by_key(|image| std::cmp::Reverse((image.is_running(), image.order)));
         let watched = images.iter().filter(|image| image.is_watched).flat_map(|image| &image.parts);
         let watched: HashSet<Digest> = watched.map(|part| part.digest).collect();
         let unwatched_results =
             results.into_iter().map(|(_, it)| it).filter(|it| !watched.contains(it)).collect();
-        Ok(Inventory { images, unwatched_results })
+        let ImagesInUse { missing, is_complete: knows_all_running, .. } = in_use;
+        Ok(Inventory { images, unwatched_results, missing, knows_all_running, not_pulled })
     }
 }
 
 impl Reader<'_> {
+    /// Counts the workloads of an index also for each of its platforms that they run on, and that is not scanned with it.
+    fn add_running_platforms(&mut self) -> Result<(), StateError> {
+        let mut found = Vec::new();
+        for (digest, used) in self.in_use.present.iter().filter(|(_, used)| !used.users.platforms.is_empty())
+        {
+            let repos = self.view.repos_with_manifest(digest)?;
+            let named = repos.iter().find(|repo| Some(pull_name(repo)) == used.repo);
+            let Some(repo) = named.or(repos.first()) else { continue };
+            let parts = image::parts(self.view, repo, *digest, &self.settings.platforms)?;
+            let others = image::other_platforms(self.view, repo, *digest, &parts)?;
+            for wanted in
+                used.users.platforms.iter().filter_map(|it| it.parse().ok()).map(Platform::normalized)
+            {
+                let (mut present, mut is_listed) = (Vec::new(), false);
+                for (child, _) in others.iter().filter(|(_, platform)| wanted.matches(platform)) {
+                    present.extend(self.view.has_manifest(child)?.then_some(Ok(*child)));
+                    is_listed = true;
+                }
+                if is_listed && present.is_empty() {
+                    let reference = used.tags.first().map_or(format!("@{digest}"), |tag| format!(":{tag}"));
+                    present.push(Err(format!("{}{reference} for {wanted}", pull_name(repo))));
+                }
+                let users = Users { idle: Default::default(), ..used.users.clone() };
+                found.extend(present.into_iter().map(|child| (child, users.clone(), pull_name(repo))));
+            }
+        }
+        for (child, users, repo) in found {
+            let used = match child {
+                Ok(digest) => self.in_use.present.entry(digest).or_default(),
+                Err(name) => self.in_use.missing.entry(name).or_default(),
+            };
+            used.users.add(&users);
+            used.repo = Some(repo);
+        }
+        Ok(())
+    }
+
     fn add_tagged(&mut self, repo: &RepoName) -> Result<(), StateError> {
         // For each image, its best tag: one that a workload names, or else the newest.
         let mut tagged: BTreeMap<Digest, ((bool, u64), Tag)> = BTreeMap::new();
         let mut newest: BTreeMap<Digest, u64> = BTreeMap::new();
         for row in Page::all(|from| self.view.tag_rows(repo, from)) {
             let (tag, row) = row?;
-            let mut vias = self.running.get(&row.digest).into_iter().flatten();
-            let is_used =
-                vias.any(|it| it.via.rsplit_once(':').is_some_and(|(_, used)| used == tag.as_str()));
+            let is_used = self.in_use.present.get(&row.digest).is_some_and(|used| used.tags.contains(&tag));
             let rank = (is_used, row.revision);
             newest.entry(row.digest).and_modify(|at| *at = row.at.max(*at)).or_insert(row.at);
             if tagged.get(&row.digest).is_none_or(|(best, _)| *best < rank) {
@@ -163,26 +225,30 @@ impl Reader<'_> {
         let Some(row) = self.view.manifest(repo, &digest)? else { return Ok(()) };
         let parts = image::parts(self.view, repo, digest, &self.settings.platforms)?;
         let manifests: Vec<Digest> = parts.iter().map(|part| part.digest).chain([digest]).collect();
-        let uses: Vec<&RunningImage> =
-            manifests.iter().filter_map(|it| self.running.get(it)).flatten().collect();
-        let is_running = !uses.is_empty();
-        if parts.is_empty() && !is_running {
+        let mut users = Users::default();
+        manifests.iter().filter_map(|it| self.in_use.present.get(it)).for_each(|used| users.add(&used.users));
+        if parts.is_empty() && users.is_empty() {
             return Ok(());
         }
-        let workloads = uses.iter().flat_map(|it| &it.users).cloned().collect();
+        let mut was_pulled = !repo.is_cached();
+        for part in parts.iter().filter(|part| repo.is_cached() && part.is_present) {
+            match part.has_blobs(self.view)? {
+                true => was_pulled = true,
+                false => self.not_pulled.push((repo.clone(), part.digest)),
+            }
+        }
         let name = pull_name(repo);
         let is_selected = self.settings.repos.iter().any(|pattern| pattern.matches(name.as_str()));
         self.listed.extend(manifests.into_iter().map(|manifest| (repo.clone(), manifest)));
-        let is_watched = is_selected && (is_running || is_recent);
-        let repo = repo.clone();
         self.images.push(Image {
-            repo,
+            repo: repo.clone(),
             digest,
             tag,
+            has_other_platforms: !image::other_platforms(self.view, repo, digest, &parts)?.is_empty(),
             parts,
-            workloads,
-            is_running,
-            is_watched,
+            is_selected,
+            is_watched: is_selected && (!users.is_empty() || is_recent && was_pulled),
+            users,
             order: row.index,
         });
         Ok(())

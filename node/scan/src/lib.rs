@@ -6,6 +6,7 @@
 //! - **Invariant:** no pull or push calls this crate.
 //! - **Invariant:** a manifest without a readable result counts as not scanned, never as clean.
 //! - **Invariant:** a caller learns nothing about an image in a repository that they may not pull from.
+//! - **Invariant:** a search either covers a running image, or says that it does not.
 
 mod admission;
 mod artifact;
@@ -15,6 +16,7 @@ mod image;
 mod inventory;
 mod metrics;
 mod names;
+mod pulled;
 mod queue;
 mod records;
 mod results;
@@ -40,7 +42,7 @@ use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::View;
 use trow_raft_types::Digest;
 
-pub use artifact::{compress, decompress};
+pub use artifact::{compress, decompress, purge_of};
 pub use error::ScanError;
 use inventory::Inventory;
 pub use names::may_read;
@@ -88,9 +90,9 @@ pub struct Scans {
 impl Scans {
     /// Creates the node's part. It starts no task.
     pub fn new(parts: ScanParts) -> Scans {
-        let settings = parts.settings.clone();
+        let (settings, names) = (parts.settings.clone(), parts.resolver.clone());
         Scans {
-            inventory: CachedCount::new(move |view| Inventory::read(view, &settings).map(Arc::new)),
+            inventory: CachedCount::new(move |view| Inventory::read(view, &settings, &names).map(Arc::new)),
             parts: Arc::new(parts),
             readers: Arc::new(Semaphore::new(READERS)),
             review_reader: Arc::new(Semaphore::new(1)),

@@ -39,6 +39,7 @@ struct Gauges {
     worker: Gauge,
     database: Gauge,
     running: Family<Label, Gauge>,
+    idle: Family<Label, Gauge>,
 }
 
 impl Scans {
@@ -49,7 +50,7 @@ impl Scans {
             for result in ["scanned", "failed", "rejected"] {
                 drop(self.metrics.0.get_or_create(&[("result", result)]));
             }
-            let Gauges { queue, worker, database, running } = gauges.clone();
+            let Gauges { queue, worker, database, running, idle } = gauges.clone();
             registry.register(
                 "trow_scan_results",
                 "Scan results that this node received",
@@ -61,6 +62,8 @@ impl Scans {
             let help = "Unix time when the worker's vulnerability database was built; 0 if it has none";
             registry.register("trow_scan_database_timestamp_seconds", help, database);
             registry.register("trow_scan_running_images", "Running images by their worst finding", running);
+            let help = "Images that only rollback targets and finished workloads use, by their worst finding";
+            registry.register("trow_scan_idle_images", help, idle);
         }
         async move {
             while this.is_enabled() {
@@ -78,18 +81,20 @@ impl Scans {
 
 impl Gauges {
     fn update(&self, view: &View, settings: &Settings, inventory: &Inventory) -> Result<(), StateError> {
-        let Worker { contact, state } = Worker::read(view)?.unwrap_or_default();
+        let Worker { contact, state, .. } = Worker::read(view)?.unwrap_or_default();
         self.worker.set((contact / 1000) as i64);
         self.database.set((state.database.unwrap_or_default() / 1000) as i64);
         self.queue.set(queue::pending(view, settings, inventory, &state, usize::MAX)?.len() as i64);
-        let mut states = Vec::new();
-        for image in inventory.images.iter().filter(|image| image.is_running) {
-            states.push(state_of(&summarize(&image::results(view, &image.parts)?)));
+        let missing = inventory.missing.values().map(|it| (!it.users.running.is_empty(), "not_scanned"));
+        let mut states = Vec::from_iter(missing);
+        for image in inventory.images.iter().filter(|image| !image.users.is_empty()) {
+            states.push((image.is_running(), state_of(&summarize(&image::results(view, &image.parts)?))));
         }
-        for state in STATES {
-            self.running
-                .get_or_create(&[("state", state)])
-                .set(states.iter().filter(|it| **it == state).count() as i64);
+        for (is_running, gauges) in [(true, &self.running), (false, &self.idle)] {
+            for state in STATES {
+                let count = states.iter().filter(|it| **it == (is_running, state)).count();
+                gauges.get_or_create(&[("state", state)]).set(count as i64);
+            }
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
+use trow_api_admin::endpoints::scan::GetScanDecision;
 use trow_api_oci::upstreams::PullError;
 use trow_api_policy::access::Permissions;
 use trow_api_spec::image::{self, imported};
@@ -58,6 +59,21 @@ pub(crate) fn find(
     Ok(image::resolve(view, repo, reference)?.map(|digest| (repo.clone(), digest)))
 }
 
+fn stored_name(repository: &Repository) -> &RepoName {
+    match repository {
+        Repository::Local(repo) => repo,
+        Repository::Upstream(name) => name.as_stored(),
+    }
+}
+
+/// Returns the tag in a name with its colon, even if the name also has a digest.
+fn name_tag(name: &str, reference: &Reference) -> String {
+    let written =
+        || name.rsplit('/').next()?.split_once('@')?.0.split_once(':').map(|(_, tag)| tag.to_owned());
+    let tag = if let Reference::Tag(tag) = reference { Some(tag.to_string()) } else { written() };
+    tag.map(|tag| format!(":{tag}")).unwrap_or_default()
+}
+
 impl Scans {
     /// Resolves an image for a caller. The name may start with this registry's host, or with an upstream's.
     pub(crate) async fn resolve(
@@ -67,10 +83,7 @@ impl Scans {
         host: Option<&str>,
     ) -> Result<(RepoName, Digest), ScanError> {
         let (repository, reference) = self.parse(permissions, name, host)?;
-        let repo = match &repository {
-            Repository::Local(repo) => repo,
-            Repository::Upstream(name) => name.as_stored(),
-        };
+        let repo = stored_name(&repository);
         if !may_read(permissions, repo) {
             let who = permissions.caller().name();
             let why = format!(
@@ -80,6 +93,29 @@ impl Scans {
         }
         let not_found = || ScanError::NotFound(format!("{repo} has no image {reference}"));
         self.locate(&repository, &reference).await?.ok_or_else(not_found)
+    }
+
+    /// Returns the full reference by which a workload would name an image, and this registry's host in it.
+    ///
+    /// # Errors
+    /// Fails if the caller may not pull the image, or if it does not exist.
+    pub async fn reference(
+        &self,
+        permissions: &Permissions,
+        GetScanDecision { name, host, digest, .. }: &GetScanDecision,
+    ) -> Result<(String, Option<String>), ScanError> {
+        self.check_enabled()?;
+        let (repository, reference) = self.parse(permissions, name, host.as_deref())?;
+        let (path, tag) = (stored_name(&repository), name_tag(name, &reference));
+        let pinned = digest.map(|digest| format!("{path}@{digest}"));
+        let (_, digest) = self.resolve(permissions, pinned.as_ref().unwrap_or(name), host.as_deref()).await?;
+        if let Repository::Upstream(name) = &repository {
+            return Ok((format!("{}/{}{tag}@{digest}", name.host(), name.repo()), None));
+        }
+        let own = || self.parts.hostnames.iter().chain(host);
+        let written = own().find(|own| name.split('/').any(|part| part.eq_ignore_ascii_case(own)));
+        let own = written.or(own().next()).ok_or_else(|| ScanError::Invalid("specify `host`".to_owned()))?;
+        Ok((format!("{own}/{path}{tag}@{digest}"), Some(own.clone())))
     }
 
     fn parse(
@@ -126,6 +162,10 @@ impl Scans {
         }
         let digest = match self.parts.upstreams.manifest(name, reference, false).await {
             Ok(pulled) => Reference::Digest(pulled.digest),
+            // It can be scanned before it is approved.
+            Err(PullError::InCooldown { digest, .. }) if matches!(reference, Reference::Tag(_)) => {
+                return Box::pin(self.locate(repository, &Reference::Digest(digest))).await;
+            }
             Err(PullError::NotFound) => return Ok(None),
             Err(error @ (PullError::Denied(_) | PullError::Offline)) => {
                 return Err(ScanError::NotFound(error.to_string()));

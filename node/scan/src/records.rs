@@ -1,7 +1,7 @@
 //! The replicated state of scanning. Times are milliseconds since the Unix epoch.
 
 use serde::{Deserialize, Serialize};
-use trow_api_admin::types::scan::worker::WorkerState;
+use trow_api_admin::types::scan::worker::{ScanInProgress, WorkerState};
 use trow_api_oci::records::{Record, UnknownFields};
 use trow_api_policy::vulnerability::{Counts, Gap};
 use trow_raft_state::{StateError, View};
@@ -13,6 +13,8 @@ pub(crate) const MINUTE: u64 = 60_000;
 pub(crate) const DAY: u64 = 24 * 60 * MINUTE;
 /// The delay after a first temporary failure. It doubles with each further one.
 const RETRY_DELAY: u64 = 10_000;
+/// How long after its release a Java archive may be missing from the index.
+const JAVA_INDEX_LAG: u64 = 7 * DAY;
 
 /// What is known about one manifest. The key is its digest.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -22,6 +24,8 @@ pub(crate) struct ScanResult {
     pub(crate) scan: Option<Scan>,
     /// The last scan, if it failed.
     pub(crate) failure: Option<Failure>,
+    /// The number of consecutive scans during which the worker stopped.
+    pub(crate) interruptions: u32,
     #[serde(flatten)]
     pub(crate) unknown: UnknownFields,
 }
@@ -29,7 +33,7 @@ pub(crate) struct ScanResult {
 /// A successful scan.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Scan {
-    /// The manifest that keeps the two blobs from garbage collection.
+    /// The manifest that keeps the blobs from garbage collection.
     pub(crate) artifact: Digest,
     pub(crate) sbom: Digest,
     pub(crate) report: Digest,
@@ -38,6 +42,47 @@ pub(crate) struct Scan {
     pub(crate) counts: Counts,
     pub(crate) fixable: Counts,
     pub(crate) gaps: Vec<Gap>,
+    /// The scanner's own data, which has details that the SBOM lacks. `None` if the report was derived from the SBOM.
+    #[serde(default)]
+    pub(crate) analysis: Option<Digest>,
+    /// The repository from which the layers were read, if that is known.
+    #[serde(default)]
+    pub(crate) repo: Option<RepoName>,
+    /// Set if the Java index did not identify every archive.
+    #[serde(default)]
+    pub(crate) java: Option<UnidentifiedJars>,
+}
+
+/// The dates that decide whether a newer Java index could identify more archives.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct UnidentifiedJars {
+    /// The date of the index that was used.
+    pub(crate) index: u64,
+    /// When the manifest was first stored. Its archives were released before that.
+    pub(crate) stored_at: u64,
+}
+
+impl UnidentifiedJars {
+    /// Returns whether the archives may be newer than the index.
+    pub(crate) fn may_be_newer(self) -> bool {
+        self.index < self.stored_at
+    }
+
+    /// Most images have an archive that no index knows, so the attempts must end.
+    fn are_due(self, current_index: u64) -> bool {
+        let settled = self.stored_at.saturating_add(JAVA_INDEX_LAG);
+        self.index < current_index
+            && (self.may_be_newer() || self.index < settled && settled <= current_index)
+    }
+}
+
+/// What the worker must do for a manifest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Work {
+    /// Match the stored analysis or SBOM against its database.
+    Rescan,
+    /// Pull the image, and create its SBOM.
+    ReadLayers,
 }
 
 /// A failed scan.
@@ -49,6 +94,12 @@ pub(crate) struct Failure {
     pub(crate) why: String,
     /// The number of consecutive temporary failures, or 0 if this one is not temporary.
     pub(crate) attempts: u32,
+    /// The scanner and the date of its database.
+    #[serde(default)]
+    pub(crate) with: Option<(String, u64)>,
+    /// Whether a rescan failed. Layers that cannot be read do not prevent one.
+    #[serde(default)]
+    pub(crate) is_rescan: bool,
 }
 
 impl Record for ScanResult {
@@ -76,7 +127,36 @@ impl ScanResult {
         })
     }
 
-    /// Returns whether the worker could not improve on this result.
+    /// Returns whether a failure postpones this work.
+    pub(crate) fn must_wait(&self, work: Work, worker: &WorkerState, now: u64) -> bool {
+        let applies = |failure: &Failure| {
+            let has_changed = |(scanner, database): &(String, u64)| {
+                *scanner != worker.scanner || Some(*database) != worker.database
+            };
+            (failure.is_rescan || work == Work::ReadLayers)
+                && !(failure.attempts == 0 && failure.with.as_ref().is_some_and(has_changed))
+        };
+        self.failure.as_ref().is_some_and(applies) && self.is_backing_off(now)
+    }
+
+    /// Returns the worker's next step. A rescan comes first, because it is quick and needs no upstream registry.
+    pub(crate) fn work(&self, worker: &WorkerState) -> Option<Work> {
+        match &self.scan {
+            _ if self.is_current(worker) => self.needs_sbom(worker).then_some(Work::ReadLayers),
+            Some(scan) if scan.scanner == worker.scanner => Some(Work::Rescan),
+            _ => Some(Work::ReadLayers),
+        }
+    }
+
+    /// Returns whether the worker could find more by reading the layers again.
+    pub(crate) fn needs_sbom(&self, worker: &WorkerState) -> bool {
+        self.scan.as_ref().zip(worker.java_database).is_some_and(|(scan, index)| {
+            worker.database >= Some(scan.database)
+                && (scan.analysis.is_none() || scan.java.is_some_and(|jars| jars.are_due(index)))
+        })
+    }
+
+    /// Returns whether the result is from the worker's scanner and database, or from a newer database.
     pub(crate) fn is_current(&self, worker: &WorkerState) -> bool {
         self.scan.as_ref().is_some_and(|scan| match worker.database {
             Some(database) if database == scan.database => scan.scanner == worker.scanner,
@@ -91,6 +171,9 @@ impl ScanResult {
 pub(crate) struct ScanRequest {
     pub(crate) repo: RepoName,
     pub(crate) at: u64,
+    /// Whether the layers must be read even if there is an SBOM.
+    #[serde(default)]
+    pub(crate) recreate: bool,
 }
 
 impl Record for ScanRequest {
@@ -99,10 +182,12 @@ impl Record for ScanRequest {
 }
 
 impl ScanRequest {
-    /// Returns whether a request for the manifest is waiting.
-    pub(crate) fn exists(view: &View, manifest: &Digest) -> Result<bool, StateError> {
-        ScanRequest::get(view, &manifest.to_string())?
-            .map_or(Ok(false), |stored| stored.value.is_valid(view, manifest))
+    /// Returns the request that is waiting for the manifest.
+    pub(crate) fn waiting(view: &View, manifest: &Digest) -> Result<Option<ScanRequest>, StateError> {
+        match ScanRequest::get(view, &manifest.to_string())? {
+            Some(stored) if stored.value.is_valid(view, manifest)? => Ok(Some(stored.value)),
+            _ => Ok(None),
+        }
     }
 
     /// Returns whether the repository still has the manifest, or a cached index that lists it. Otherwise the scan
@@ -119,6 +204,7 @@ impl ScanRequest {
 pub(crate) struct Worker {
     pub(crate) contact: u64,
     pub(crate) state: WorkerState,
+    pub(crate) scanning: Option<ScanInProgress>,
 }
 
 impl Record for Worker {

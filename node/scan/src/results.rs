@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use trow_api_admin::endpoints::scan::{FindingOrder, GetImageScan, GetScanSbom};
+use trow_api_admin::endpoints::scan::{FindingOrder, GetImageScan, GetScanSbom, RequestScan};
 use trow_api_admin::types::browse::ImageSummary;
 use trow_api_admin::types::platform::Platform;
 use trow_api_admin::types::scan::{ImageScan, PlatformScan, ScanSummary};
@@ -17,7 +17,7 @@ use trow_raft_types::{Digest, RepoName};
 use crate::image::{self, Part, summarize};
 use crate::names::{may_read, pull_name};
 use crate::queue::Requester;
-use crate::records::{Failure, ScanRequest, Worker};
+use crate::records::{Failure, ScanRequest, ScanResult, Worker};
 use crate::status::worker_problem;
 use crate::{ScanError, Scans};
 
@@ -25,7 +25,7 @@ use crate::{ScanError, Scans};
 pub(crate) const NOT_AN_IMAGE: &str = "only container images for Linux can be scanned";
 
 impl Scans {
-    /// Returns the results of an image. With `request`, first requests a scan if they are not current.
+    /// Returns the results of an image.
     ///
     /// # Errors
     /// Fails if the caller may not pull the image, if it cannot be scanned, or if a report is unreadable.
@@ -33,25 +33,53 @@ impl Scans {
         &self,
         permissions: &Permissions,
         query: GetImageScan,
-        request: bool,
+    ) -> Result<ImageScan, ScanError> {
+        self.image_after(permissions, query, None).await
+    }
+
+    /// Requests a scan of an image unless its results are current, and returns them without their findings.
+    ///
+    /// # Errors
+    /// Fails if the caller may not pull the image, or if it cannot be scanned.
+    pub async fn request_scan(
+        &self,
+        permissions: &Permissions,
+        RequestScan { name, host, recreate }: RequestScan,
+    ) -> Result<ImageScan, ScanError> {
+        let query = GetImageScan { name, host, n: Some(0), ..GetImageScan::default() };
+        self.image_after(
+            permissions,
+            query,
+            Some(if recreate { Requester::Recreate } else { Requester::User }),
+        )
+        .await
+    }
+
+    pub(crate) async fn image_after(
+        &self,
+        permissions: &Permissions,
+        query: GetImageScan,
+        request: Option<Requester>,
     ) -> Result<ImageScan, ScanError> {
         self.check_enabled()?;
         let stale = self.is_stale().await;
         let (repo, digest) = self.resolve(permissions, &query.name, query.host.as_deref()).await?;
         let parts = self.parts_of(&repo, digest, None).await?;
-        if request {
-            self.request(&repo, &parts, Requester::User).await?;
+        if let Some(by) = request {
+            self.request(&repo, &parts, by).await?;
         }
 
         let (mut platforms, view) = (Vec::new(), self.parts.metadata.local());
         let (results, worker) = (image::results(&view, &parts)?, Worker::read(&view)?);
         let state = worker.clone().unwrap_or_default().state;
         for (part, result) in parts.iter().zip(&results) {
+            let request = ScanRequest::waiting(&view, &part.digest)?;
             platforms.push(PlatformScan {
                 platform: part.platform.as_ref().map(Platform::to_string),
                 digest: part.digest,
                 is_current: result.is_current(&state),
-                is_requested: ScanRequest::exists(&view, &part.digest)?,
+                needs_sbom: result.needs_sbom(&state) || request.as_ref().is_some_and(|it| it.recreate),
+                is_requested: request.is_some(),
                 failure: result.failure.as_ref().map(|failure| failure.describe_to(permissions)),
             });
         }
@@ -108,6 +136,19 @@ impl Scans {
             || ScanError::NotFound(format!("the image has not been scanned: run `trow scan image {name}`"));
         let scan = part.result(&self.parts.metadata.local())?.scan.ok_or_else(unscanned)?;
         self.open(&scan.sbom).await
+    }
+
+    /// Returns the analysis of a manifest, for the worker.
+    ///
+    /// # Errors
+    /// Fails if none is stored.
+    pub async fn analysis(&self, manifest: Digest) -> Result<ByteStream, ScanError> {
+        self.check_enabled()?;
+        self.is_stale().await;
+        let blob =
+            ScanResult::of(&self.parts.metadata.local(), &manifest)?.scan.and_then(|scan| scan.analysis);
+        self.open(&blob.ok_or_else(|| ScanError::NotFound(format!("no analysis of {manifest} is stored")))?)
+            .await
     }
 
     /// Adds the summary of its results to each container image of `repo`, if the caller may see them.

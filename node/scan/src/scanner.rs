@@ -2,12 +2,14 @@
 //!
 //! Trivy needs neither a network nor credentials, because the caller downloads images and databases.
 
+mod analysis;
 mod database;
 mod directory;
 mod report;
 mod trivy;
 mod unknown_os;
 
+pub use analysis::{NewScan, PulledImage};
 pub use database::DatabaseKind;
 pub use directory::WorkDir;
 pub use trivy::Trivy;

@@ -73,7 +73,7 @@ fn status(
 
 /// Returns the reason why no new result can be expected, if there is one.
 pub(crate) fn worker_problem(worker: Option<&Worker>) -> Option<String> {
-    let Some(Worker { contact, state }) = worker else {
+    let Some(Worker { contact, state, .. }) = worker else {
         return Some("no scan worker has connected".to_owned());
     };
     match clock::now().saturating_sub(*contact) {

@@ -5,20 +5,23 @@ use std::collections::{BTreeSet, HashSet};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use futures::future::OptionFuture;
 use tokio::sync::SemaphorePermit;
 use trow_api_admin::audit::record::kind;
 use trow_api_admin::text::truncate;
-use trow_api_admin::types::scan::worker::{DOCUMENT_MAX, Submission};
+use trow_api_admin::types::scan::worker::{
+    ANALYSIS_MAX, DOCUMENT_MAX, ScanInProgress, Submission, WorkerState,
+};
 use trow_api_oci::records::{self, Record as _, Update};
-use trow_api_policy::retention::running;
-use trow_api_policy::vulnerability::{Counts, Finding, Report, Severity};
+use trow_api_policy::vulnerability::{Counts, Finding, Gap, Report, Severity};
 use trow_raft_consensus::blocking;
 use trow_raft_state::View;
 use trow_raft_types::command::SCAN_LEVEL;
 use trow_raft_types::{Digest, RecordAudit, RecordChange, RepoName, clock};
 
 use crate::artifact::{compress, decompress};
-use crate::records::{DAY, Failure, Scan, ScanRequest, ScanResult};
+use crate::pulled::Pulled;
+use crate::records::{DAY, Failure, Scan, ScanRequest, ScanResult, UnidentifiedJars, Work};
 use crate::{ScanError, Scans};
 
 /// The length in bytes at which the worker's error messages are truncated.
@@ -53,25 +56,23 @@ impl Scans {
         &self,
         actor: &str,
         digest: Digest,
-        submission: Submission,
+        mut submission: Submission,
     ) -> Result<u64, ScanError> {
         self.check_enabled()?;
         self.parts.metadata.check_level(SCAN_LEVEL)?;
-        let Submission { repo, scanner, database, report, sbom, error, is_temporary } = submission;
-        check_scanner(&scanner, database)?;
-        let (label, stored) = match (report, error) {
-            (Some(report), None) => {
-                ("scanned", self.store_scan(actor, (&repo, digest), (scanner, database), report, sbom).await)
-            }
+        check_scanner(&submission.scanner, submission.database)?;
+        let (label, stored) = match (submission.report.take(), submission.error.take()) {
+            (Some(report), None) => ("scanned", self.store_scan(actor, digest, submission, report).await),
             (None, Some(why)) => {
-                let fail = |_: &View, result: &mut ScanResult| {
+                let Submission { repo, scanner, database, is_temporary, .. } = submission;
+                let fail = |view: &View, result: &mut ScanResult| {
                     let earlier = result.failure.as_ref().map_or(0, |failure| failure.attempts);
                     let attempts = if is_temporary { earlier.saturating_add(1) } else { 0 };
-                    let why = truncate(&why, ERROR_MAX).into_owned();
-                    result.failure = Some(Failure { repo: repo.clone(), at: clock::now(), why, attempts });
-                    Ok(None)
+                    let failure = failure(view, digest, (&repo, &why), (&scanner, database))?;
+                    result.failure = Some(Failure { attempts, ..failure });
+                    Ok((Vec::new(), None))
                 };
-                ("failed", self.change_result(actor, digest, fail).await)
+                ("failed", self.change_result(actor, digest, true, fail).await)
             }
             _ => return Err(ScanError::Invalid("expected either a report or an error".to_owned())),
         };
@@ -82,63 +83,120 @@ impl Scans {
     async fn store_scan(
         &self,
         actor: &str,
-        (repo, digest): (&RepoName, Digest),
-        (scanner, database): (String, u64),
+        digest: Digest,
+        submission: Submission,
         report: Report,
-        sbom: Option<String>,
     ) -> Result<u64, ScanError> {
-        let (report, report_blob, sbom_blob) = blocking(move || encode(report, sbom)).await?;
+        let Submission { repo, scanner, database, sbom, analysis, .. } = submission;
+        let (report, report_blob, new) = blocking(move || encode(report, sbom, analysis)).await?;
         self.is_stale().await;
         let earlier = check_replaceable(&self.parts.metadata.local(), digest, database)?;
-        let sbom = match (sbom_blob, earlier.as_ref().filter(|scan| scan.scanner == scanner)) {
-            (Some(blob), _) => self.store_blob(blob).await?,
-            (None, Some(scan)) => scan.sbom,
-            (None, None) => {
-                return Err(ScanError::Conflict("no SBOM of this scanner is stored: send one".to_owned()));
-            }
-        };
+        let has_read_layers = new.is_some();
+        let (sbom, analysis, source, java) =
+            match (new, earlier.as_ref().filter(|scan| scan.scanner == scanner)) {
+                (Some(NewSbom { sbom, analysis }), _) => {
+                    let stored_at = first_stored(&self.parts.metadata.local(), digest)?;
+                    let java = submission
+                        .incomplete_java_database
+                        .map(|index| UnidentifiedJars { index, stored_at });
+                    let analysis =
+                        OptionFuture::from(analysis.map(|blob| self.store_blob(blob))).await.transpose()?;
+                    (self.store_blob(sbom).await?, analysis, Some(repo.clone()), java)
+                }
+                (None, Some(scan)) => (
+                    scan.sbom,
+                    scan.analysis.filter(|_| submission.used_analysis),
+                    scan.repo.clone(),
+                    scan.java,
+                ),
+                (None, None) => {
+                    return Err(ScanError::Conflict(
+                        "no SBOM of this scanner is stored: send one".to_owned(),
+                    ));
+                }
+            };
         let report_digest = self.store_blob(report_blob).await?;
+        let java_gap = java.is_some_and(UnidentifiedJars::may_be_newer).then_some(Gap::UnidentifiedJars);
         let scan = Scan {
-            artifact: self.store_artifact(sbom, report_digest).await?,
+            artifact: self.store_artifact(&digest, [sbom, report_digest], analysis).await?,
             sbom,
             report: report_digest,
             database,
             scanner,
             counts: Counts::of(&report.findings),
             fixable: Counts::of(report.findings.iter().filter(|it| it.fixed_in.is_some())),
-            gaps: report.gaps.clone(),
+            gaps: report.gaps.iter().copied().chain(java_gap).collect(),
+            analysis,
+            repo: source,
+            java,
         };
         let event = match earlier.filter(|earlier| earlier.report != scan.report) {
-            Some(earlier) => self.event(repo, digest, &earlier, &report).await?,
+            Some(earlier) => self.event(&repo, digest, &earlier, &report).await?,
             None => None,
         };
-        self.change_result(actor, digest, |view, result| {
+        self.change_result(actor, digest, has_read_layers, |view, result| {
             // A repeated submission must not repeat the event.
             let is_new = check_replaceable(view, digest, database)?.is_none_or(|it| it.report != scan.report);
             (result.scan, result.failure) = (Some(scan.clone()), None);
-            Ok(event.clone().filter(|_| is_new))
+            let pulled = Pulled::add(view, &repo, &digest)?.filter(|_| has_read_layers);
+            Ok((Vec::from_iter(pulled), event.clone().filter(|_| is_new)))
         })
         .await
     }
 
-    /// Changes the result of a manifest, and removes its request.
+    /// Changes the result of a manifest, and removes its request. A request for a new SBOM is kept unless `ends_any`.
     async fn change_result(
         &self,
         actor: &str,
         digest: Digest,
-        change: impl Fn(&View, &mut ScanResult) -> Result<Option<RecordAudit>, ScanError>,
+        ends_any: bool,
+        change: impl Fn(&View, &mut ScanResult) -> Result<(Vec<RecordChange>, Option<RecordAudit>), ScanError>,
     ) -> Result<u64, ScanError> {
         let key = digest.to_string();
         let plan = |view: &View| {
             let mut stored = ScanResult::get(view, &key)?.unwrap_or_default();
-            let audit = change(view, &mut stored.value)?;
-            let mut changes = vec![stored.value.put(&key, stored.revision), ScanRequest::remove(view, &key)?];
+            let (mut changes, audit) = change(view, &mut stored.value)?;
+            stored.value.interruptions = 0;
+            changes.push(stored.value.put(&key, stored.revision));
+            if ends_any || !ScanRequest::waiting(view, &digest)?.is_some_and(|request| request.recreate) {
+                changes.push(ScanRequest::remove(view, &key)?);
+            }
             if stored.revision == 0 {
                 changes.extend(self.eviction(view)?);
             }
             Ok::<_, ScanError>(Update { changes, audit, result: () })
         };
         Ok(records::update(&self.parts.metadata, actor, plan).await?.1)
+    }
+
+    /// Returns the changes that count a scan during which the worker stopped. The node counts them, because an evicted
+    /// worker loses its disk.
+    pub(crate) fn interruption(
+        &self,
+        view: &View,
+        ScanInProgress { repo, digest }: ScanInProgress,
+        worker: &WorkerState,
+    ) -> Result<Vec<RecordChange>, ScanError> {
+        let key = digest.to_string();
+        let mut stored = ScanResult::get(view, &key)?.unwrap_or_default();
+        let Ok(eviction) = (if stored.revision == 0 { self.eviction(view) } else { Ok(None) }) else {
+            return Ok(Vec::new());
+        };
+        let (result, mut changes) = (&mut stored.value, Vec::from_iter(eviction));
+        result.interruptions = result.interruptions.saturating_add(1);
+        if result.interruptions > 1 {
+            let why = format!(
+                "the worker stopped {} times while it scanned this image: give it more memory or disk space",
+                result.interruptions
+            );
+            let failure =
+                failure(view, digest, (&repo, &why), (&worker.scanner, worker.database.unwrap_or_default()))?;
+            // A restart is expensive, so the delay grows faster than for other failures.
+            result.failure = Some(Failure { attempts: result.interruptions.saturating_mul(3), ..failure });
+            changes.push(ScanRequest::remove(view, &key)?);
+        }
+        changes.push(result.put(&key, stored.revision));
+        Ok(changes)
     }
 
     /// Returns the removal of an unwatched result, if one more would exceed the limit.
@@ -167,10 +225,12 @@ impl Scans {
         report: &Report,
     ) -> Result<Option<RecordAudit>, ScanError> {
         let is_serious = |finding: &&Finding| finding.reaches(Severity::High, true);
-        let workloads = running::workloads_of_part(&self.parts.metadata.local(), digest)?;
-        if workloads.iter().all(|it| it.gone_since.is_some())
-            || !report.findings.iter().any(|it| is_serious(&it))
-        {
+        if !report.findings.iter().any(|it| is_serious(&it)) {
+            return Ok(None);
+        }
+        let inventory = self.inventory().await?;
+        let mut running = inventory.images.iter().take_while(|image| image.is_running());
+        if !running.any(|image| image.parts.iter().any(|part| part.digest == digest)) {
             return Ok(None);
         }
         let before = self.report(&earlier.report).await?;
@@ -186,6 +246,34 @@ impl Scans {
     }
 }
 
+/// Returns a permanent failure that happened now.
+fn failure(
+    view: &View,
+    digest: Digest,
+    (repo, why): (&RepoName, &str),
+    (scanner, database): (&str, u64),
+) -> Result<Failure, ScanError> {
+    let worker =
+        WorkerState { scanner: scanner.to_owned(), database: Some(database), ..WorkerState::default() };
+    Ok(Failure {
+        repo: repo.clone(),
+        at: clock::now(),
+        why: truncate(why, ERROR_MAX).into_owned(),
+        attempts: 0,
+        is_rescan: ScanResult::of(view, &digest)?.work(&worker) == Some(Work::Rescan),
+        with: Some((worker.scanner, database)),
+    })
+}
+
+/// Returns when any repository first stored the manifest.
+fn first_stored(view: &View, manifest: Digest) -> Result<u64, ScanError> {
+    let mut first = clock::now();
+    for repo in view.repos_with_manifest(&manifest)? {
+        first = view.manifest(&repo, &manifest)?.map_or(first, |row| row.pushed_at.min(first));
+    }
+    Ok(first)
+}
+
 /// Checks that a result from `database` may replace the stored scan, and returns that.
 fn check_replaceable(view: &View, digest: Digest, database: u64) -> Result<Option<Scan>, ScanError> {
     if !view.has_manifest(&digest)? {
@@ -199,8 +287,26 @@ fn check_replaceable(view: &View, digest: Digest, database: u64) -> Result<Optio
     }
 }
 
-/// Validates the documents, and returns the report with the blobs of the report and the SBOM. Blocks.
-fn encode(mut report: Report, sbom: Option<String>) -> Result<(Report, Bytes, Option<Bytes>), ScanError> {
+/// The blobs that derive from an image's layers.
+struct NewSbom {
+    sbom: Bytes,
+    analysis: Option<Bytes>,
+}
+
+/// Validates the documents, and returns the report with its blob and the other ones. Blocks.
+fn encode(
+    mut report: Report,
+    sbom: Option<String>,
+    analysis: Option<String>,
+) -> Result<(Report, Bytes, Option<NewSbom>), ScanError> {
+    let analysis = match analysis.map(|text| STANDARD.decode(text)) {
+        Some(Ok(bytes)) if bytes.len() <= ANALYSIS_MAX => Some(Bytes::from(bytes)),
+        Some(_) => {
+            let why = format!("the analysis must be base64 of up to {} MiB", ANALYSIS_MAX >> 20);
+            return Err(ScanError::Invalid(why));
+        }
+        None => None,
+    };
     let invalid = |why: String| ScanError::Invalid(format!("invalid SBOM: {why}"));
     let sbom = sbom.map(|text| STANDARD.decode(text)).transpose().map_err(|why| invalid(why.to_string()))?;
     if let Some(compressed) = &sbom {
@@ -212,5 +318,5 @@ fn encode(mut report: Report, sbom: Option<String>) -> Result<(Report, Bytes, Op
     if json.len() > DOCUMENT_MAX {
         return Err(ScanError::Invalid(format!("the report exceeds {} MiB", DOCUMENT_MAX >> 20)));
     }
-    Ok((report, compress(&json).into(), sbom.map(Bytes::from)))
+    Ok((report, compress(&json).into(), sbom.map(|sbom| NewSbom { sbom: sbom.into(), analysis })))
 }

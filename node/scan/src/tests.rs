@@ -6,6 +6,7 @@ mod images;
 mod queue;
 mod results;
 mod search;
+mod workloads;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,19 +17,21 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use trow_api_admin::endpoints::scan::GetImageScan;
 use trow_api_admin::types::scan::ImageScan;
-use trow_api_admin::types::scan::worker::{Submission, WorkerState};
+use trow_api_admin::types::scan::worker::{Poll, Submission, WorkerState};
 use trow_api_oci::proxy::fake::FakeUpstreams;
 use trow_api_oci::registry::storage::fake::FakeBlobs;
+use trow_api_oci::workloads::{ImageUse, Listing};
 use trow_api_policy::access::{AccessPolicy, AccessRules, AnonymousLimits, Caller, Permissions};
 use trow_api_policy::vulnerability::{Finding, Package, Report, Severity};
 use trow_api_spec::manifest::parse::parse;
 use trow_raft_consensus::Metadata;
-use trow_raft_types::command::{LEVEL, RunningImage};
+use trow_raft_types::command::LEVEL;
 use trow_raft_types::{
     Command, Digest, Evidence, Generation, Member, MemberState, NodeId, Outcome, RepoName, clock,
 };
 
 use super::*;
+use crate::queue::Requester;
 
 const ME: NodeId = NodeId(1);
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -37,6 +40,8 @@ const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 const ACCESS: &str = "version: 1
 rules:
   - { who: [alice], can: [pull], repos: [a/**, f/**] }
+  - { who: [viewer], can: [pull], repos: [a/**] }
+  - { who: [viewer], cluster: [view] }
   - { who: [root], cluster: [admin] }";
 
 struct Node {
@@ -45,6 +50,8 @@ struct Node {
     blobs: Arc<FakeBlobs>,
     /// The date of the worker's first database.
     database: u64,
+    /// The workloads in Kubernetes.
+    listing: Mutex<Listing>,
     _dir: tempfile::TempDir,
 }
 
@@ -133,10 +140,10 @@ impl Node {
             metadata: metadata.clone(),
             blobs: blobs.clone(),
             upstreams: Arc::new(FakeUpstreams::default()),
-            resolver: RepositoryResolver::default(),
-            hostnames: Vec::new(),
+            resolver: RepositoryResolver::new(&["trow.test".to_owned()], &Default::default()),
+            hostnames: vec!["trow.test".to_owned()],
         });
-        Node { scans, metadata, blobs, database: clock::now() - 60_000, _dir: dir }
+        Node { scans, metadata, blobs, database: clock::now() - 60_000, listing: Mutex::default(), _dir: dir }
     }
 
     async fn commit(&self, command: Command) {
@@ -165,9 +172,30 @@ impl Node {
     }
 
     async fn run(&self, digest: Digest, workload: &str) {
-        let users = vec![workload.to_owned()];
-        let set = vec![RunningImage { digest, via: String::new(), users, first_seen: 1, gone_since: None }];
-        self.commit(Command::SetRunning { set, remove: Vec::new(), is_complete: true }).await;
+        self.add_workload(workload, "trow.test/a/app:moved", Some(digest), &[]).await;
+    }
+
+    /// Adds a workload to the namespace `shop`. It is idle if its name starts with `Old`.
+    async fn add_workload(&self, name: &str, image: &str, reported: Option<Digest>, platforms: &[&str]) {
+        let key = ImageUse { namespace: "shop".to_owned(), reported, image: image.to_owned() };
+        self.change_workloads(|listing| {
+            let users = listing.entry(key).or_default();
+            if name.starts_with("Old") { &mut users.idle } else { &mut users.running }
+                .insert(name.to_owned());
+            users.platforms.extend(platforms.iter().map(ToString::to_string));
+        })
+        .await;
+    }
+
+    async fn change_workloads(&self, change: impl FnOnce(&mut Listing)) {
+        change(&mut self.listing.lock());
+        let listing = self.listing.lock().clone();
+        trow_api_oci::workloads::update(&self.metadata, Some(listing)).await.unwrap();
+    }
+
+    fn inventory_at(&self, now: u64) -> Inventory {
+        let ScanParts { settings, resolver, .. } = &*self.scans.parts;
+        Inventory::read_at(&self.metadata.local(), settings, resolver, now).unwrap()
     }
 
     fn submission(&self, ids: &[&str]) -> Submission {
@@ -177,13 +205,17 @@ impl Node {
             database: self.database,
             report: Some(report(ids)),
             sbom: Some(STANDARD.encode(compress(b"{}"))),
+            analysis: Some(STANDARD.encode("analysis")),
+            used_analysis: true,
+            incomplete_java_database: None,
             error: None,
             is_temporary: false,
         }
     }
 
     async fn scanned(&self, digest: Digest, ids: &[&str]) {
-        self.scans.submit("worker", digest, self.submission(ids)).await.unwrap();
+        let repo = self.metadata.local().repos_with_manifest(&digest).unwrap().remove(0);
+        self.scans.submit("worker", digest, Submission { repo, ..self.submission(ids) }).await.unwrap();
     }
 
     async fn failed(&self, digest: Digest, from: &str) {
@@ -198,8 +230,10 @@ impl Node {
 
     /// Returns a node's part whose list of images is not cached. A slow listing is otherwise reused for a while.
     async fn fresh(&self) -> Scans {
-        let settings = self.scans.parts.settings.clone();
-        let inventory = CachedCount::new(move |view| Inventory::read(view, &settings).map(Arc::new));
+        let parts = self.scans.parts.clone();
+        let inventory = CachedCount::new(move |view| {
+            Inventory::read(view, &parts.settings, &parts.resolver).map(Arc::new)
+        });
         let scans = Scans { inventory, ..self.scans.clone() };
         scans.inventory().await.unwrap();
         scans
@@ -207,16 +241,20 @@ impl Node {
 
     /// Returns the queue for a worker with this scanner and database, with `has_sbom`.
     async fn queue_for(&self, scanner: &str, database: u64) -> Vec<(Digest, bool)> {
-        let state = WorkerState { scanner: scanner.to_owned(), database: Some(database), error: None };
-        self.fresh()
-            .await
-            .poll(state)
-            .await
-            .unwrap()
-            .images
-            .iter()
-            .map(|it| (it.digest, it.has_sbom))
-            .collect()
+        self.poll(Poll {
+            state: WorkerState { scanner: scanner.to_owned(), ..self.worker(database) },
+            ..Poll::default()
+        })
+        .await
+    }
+
+    fn worker(&self, database: u64) -> WorkerState {
+        WorkerState { scanner: "1".to_owned(), database: Some(database), java_database: Some(1), error: None }
+    }
+
+    async fn poll(&self, poll: Poll) -> Vec<(Digest, bool)> {
+        let queue = self.fresh().await.poll(poll).await.unwrap();
+        queue.images.iter().map(|it| (it.digest, it.has_sbom)).collect()
     }
 
     async fn queue(&self) -> Vec<Digest> {
@@ -225,10 +263,10 @@ impl Node {
 
     async fn image(&self, user: &str, name: &str, request: bool) -> Result<ImageScan, ScanError> {
         self.scans
-            .image(
+            .image_after(
                 &permissions(user),
                 GetImageScan { name: name.to_owned(), ..GetImageScan::default() },
-                request,
+                request.then_some(Requester::User),
             )
             .await
     }

@@ -215,12 +215,13 @@ async fn run_once(
     tasks.spawn(content.trust_roots.register(&mut health.registry()));
     tasks.spawn(content.trust_roots.clone().run());
     tasks.spawn(content.replication.clone().run(closing.clone()));
-    let workloads = kubernetes::workloads(&content, &cluster.metadata, &mut tasks);
+    kubernetes::watch_workloads(&content, &cluster.metadata, &mut tasks);
     tasks.spawn(leader_jobs::run(
         cluster.metadata.clone(),
         content.gc,
         content.gc_metrics.clone(),
-        workloads,
+        content.workloads.clone(),
+        content.scans.clone(),
     ));
     if let Some(kubernetes) = kubernetes {
         let webhook = (trust, startup.webhook_open);

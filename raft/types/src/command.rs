@@ -22,7 +22,7 @@ use crate::robot::Robot;
 
 /// The highest feature level that this version supports. Levels 5, 9, 11 and 17 to 20 add no commands. Level 5
 /// introduced policies that match namespace labels.
-pub const LEVEL: u32 = 20;
+pub const LEVEL: u32 = 21;
 
 /// The feature level that introduced garbage collection, undo and retention.
 pub const RECLAIM_LEVEL: u32 = 6;
@@ -71,6 +71,10 @@ pub const MUTATE_LEVEL: u32 = 19;
 /// The feature level from which every node records when an upstream returned a digest, for the minimum release age.
 /// It also introduced trust roots with several instances, and source repositories without a scheme.
 pub const PRESENCE_LEVEL: u32 = 20;
+
+/// The feature level from which every leader records the workloads of each image. It also introduced
+/// `vulnerabilityControllers` and exceptions for packages in the image policy.
+pub const WORKLOADS_LEVEL: u32 = 21;
 
 /// Returns the highest feature level that this process supports.
 ///

@@ -6,8 +6,8 @@ use trow_raft_types::Digest;
 
 use crate::endpoint::{Access, Binary, Empty, Json, JsonLines, endpoint};
 use crate::types::scan::search::SearchLine;
-use crate::types::scan::worker::{Accepted, ScanQueue, Submission, WorkerState};
-use crate::types::scan::{ImageScan, ScanStatus};
+use crate::types::scan::worker::{Accepted, Poll, ScanQueue, Submission};
+use crate::types::scan::{ImageScan, ScanDecision, ScanStatus};
 
 /// Returns the vulnerabilities of an image.
 ///
@@ -31,15 +31,35 @@ endpoint!(GetImageScan: GET "scan/image", Access::Authenticated, Empty => Json<I
 /// Requests a scan of an image, unless it has a result from the current database.
 ///
 /// Requires a login and pull permission. The response has no findings.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RequestScan {
     /// A pushed or upstream image, with a tag or a digest.
     pub name: String,
     /// The host under which the client reaches this registry, which `name` may start with.
     pub host: Option<String>,
+    /// Read the layers again and recreate the SBOM, even if the result is current.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub recreate: bool,
 }
 endpoint!(RequestScan: POST "scan/image", Access::Authenticated, Empty => Json<ImageScan>);
+
+/// Applies the image policy's `vulnerabilities` condition to an image, with its exceptions and its grace period.
+///
+/// Requires a login and pull permission. No other part of the policy is checked.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetScanDecision {
+    /// A pushed or upstream image, with a tag or a digest.
+    pub name: String,
+    /// The host under which the client reaches this registry, which `name` may start with.
+    pub host: Option<String>,
+    /// The digest to evaluate, in case the tag has moved.
+    pub digest: Option<Digest>,
+    /// The namespace in which the image would run. The default is `default`.
+    pub namespace: Option<String>,
+}
+endpoint!(GetScanDecision: GET "scan/decision", Access::Authenticated, Empty => Json<ScanDecision>);
 
 /// Returns the SBOM of a scanned image as CycloneDX JSON, compressed with gzip.
 ///
@@ -63,11 +83,12 @@ endpoint!(GetScanSbom: GET "scan/sbom", Access::Authenticated, Empty => Binary);
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SearchVulnerabilities {
-    /// The ID of a vulnerability, such as `CVE-2021-44228`.
+    /// The ID of a vulnerability, such as `CVE-2021-44228`, or a URL with one. Without `package`, any other word also
+    /// matches like that parameter.
     pub id: Option<String>,
-    /// Part of a package's name.
+    /// Part of the name of a package, its source package or its file.
     pub package: Option<String>,
-    /// Search only the images that Kubernetes workloads use.
+    /// List only the images of Kubernetes workloads that run or will run.
     #[serde(default)]
     pub running: bool,
     /// The number of images to list. Further matches are only counted. The default is all.
@@ -83,7 +104,7 @@ endpoint!(GetScanStatus: GET "scan/status", Access::VIEW, Empty => Json<ScanStat
 /// Reports the worker's state, and returns the next images to scan.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct PollScanQueue {}
-endpoint!(PollScanQueue: POST "scan/queue", Access::SCAN, Json<WorkerState> => Json<ScanQueue>);
+endpoint!(PollScanQueue: POST "scan/queue", Access::SCAN, Json<Poll> => Json<ScanQueue>);
 
 /// Stores the result or the failure of a scan.
 ///
@@ -94,6 +115,14 @@ pub struct SubmitScan {
     pub digest: Digest,
 }
 endpoint!(SubmitScan: PUT "scan/results/{digest}", Access::SCAN, Json<Submission> => Json<Accepted>);
+
+/// Returns the analysis that was submitted with the SBOM of a manifest.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct GetScanAnalysis {
+    /// The digest of the scanned manifest.
+    pub digest: Digest,
+}
+endpoint!(GetScanAnalysis: GET "scan/results/{digest}/analysis", Access::SCAN, Empty => Binary);
 
 /// The order of a list of findings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -70,7 +70,7 @@ pub struct ImagePurgeResponse {
 pub struct WorkloadList {
     /// The state of in-use tracking.
     pub running: InUseTracking,
-    /// The workloads that use the image, up to ten per digest and image name.
+    /// The workloads that use the image. Deleted ones are listed up to ten per digest and image name.
     pub users: Vec<ImageWorkload>,
 }
 
@@ -83,6 +83,10 @@ pub struct ImageWorkload {
     pub digest: Digest,
     /// Milliseconds since the object disappeared. Null while it exists.
     pub gone_ms: Option<u64>,
+    /// Whether the object exists, but does not run the image and will not: it is a rollback target, has finished, or
+    /// names a tag that has moved.
+    #[serde(default)]
+    pub is_idle: bool,
 }
 
 /// The state of tracking which images are in use.

@@ -103,10 +103,30 @@ pub struct PlatformScan {
     pub digest: Digest,
     /// Whether it has a result from the worker's current database.
     pub is_current: bool,
+    /// Whether its layers are due to be read again, because that may reveal further packages.
+    #[serde(default)]
+    pub needs_sbom: bool,
     /// Whether a requested scan is waiting or running.
     pub is_requested: bool,
     /// The cause, if the last scan failed.
     pub failure: Option<String>,
+}
+
+/// The response to `GET scan/decision`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ScanDecision {
+    /// Whether a `vulnerabilities` condition applies to the image.
+    pub has_condition: bool,
+    /// Why the condition denies the image. Null if it does not.
+    pub denial: Option<String>,
+    /// Whether the webhook enforces that denial.
+    pub is_enforced: bool,
+    /// The findings that cause the denial, without their titles and paths.
+    pub findings: Vec<Finding>,
+    /// The exceptions, grace periods and gaps that the webhook would warn about.
+    pub warnings: Vec<String>,
+    /// Whether the response may be outdated because no quorum confirmed it.
+    pub stale: bool,
 }
 
 /// The response to `GET scan/status`.

@@ -23,7 +23,7 @@ pub const WRITE_ACCESS: HeaderName = HeaderName::from_static("trow-write-access"
 pub const VISIBILITY: HeaderName = HeaderName::from_static("trow-visibility");
 /// Marks an index that is stored without some of its platforms. Also set by imports.
 pub const SPARSE: HeaderName = HeaderName::from_static("trow-sparse");
-/// Asks that a request for a manifest does not count as a pull for retention.
+/// Asks that a request for a manifest does not count as a pull for retention or the expiry of cached manifests.
 pub const IGNORE_PULL: HeaderName = HeaderName::from_static("trow-ignore-pull");
 /// Marks a request of a mirror's client that does not fall back to the upstream registry.
 pub const STRICT_MIRROR: HeaderName = HeaderName::from_static("trow-strict-mirror");

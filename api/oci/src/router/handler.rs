@@ -54,6 +54,8 @@ pub(super) struct Handler {
     upstreams: WithImports,
     /// The same for the clients of a mirror.
     mirrored: WithImports,
+    /// The same for requests that do not count as pulls.
+    uncounted: WithImports,
     endpoints: Endpoints,
 }
 
@@ -101,18 +103,22 @@ impl Handler {
     pub(super) fn new(api: Api) -> Self {
         let settings = api.settings;
         let resolver = RepositoryResolver::new(&settings.hostnames, &settings.prefixes);
+        let with_imports = |handle: Option<Arc<dyn Upstreams>>| {
+            WithImports::new(
+                api.metadata.clone(),
+                api.blobs.clone(),
+                handle.unwrap_or_else(|| api.upstreams.clone()),
+            )
+        };
         Handler {
             is_loop: api.is_loop,
             authenticator: Authenticator::new(api.auth),
             form_memory: token_endpoint::form_memory(),
             large_manifests: LargeManifests::default(),
             resolver: resolver.clone(),
-            upstreams: WithImports::new(api.metadata.clone(), api.blobs.clone(), api.upstreams.clone()),
-            mirrored: WithImports::new(
-                api.metadata.clone(),
-                api.blobs.clone(),
-                api.upstreams.as_mirror().unwrap_or_else(|| api.upstreams.clone()),
-            ),
+            upstreams: with_imports(None),
+            mirrored: with_imports(api.upstreams.as_mirror()),
+            uncounted: with_imports(api.upstreams.without_counting()),
             endpoints: Endpoints {
                 reader: MetadataReader::new(api.metadata.clone(), settings.without_quorum),
                 manifests: api.manifest_cache,
@@ -307,7 +313,11 @@ impl Handler {
         // containerd names the upstream in `ns`, and Docker's mirror URL has a path.
         let is_mirror = request.has_other_namespace || !head.uri.path().starts_with("/v2/");
         let may_bypass = is_mirror && head.headers.get(headers::STRICT_MIRROR).is_none_or(|it| it != "1");
-        let upstreams = if may_bypass { &self.mirrored } else { &self.upstreams };
+        let upstreams = match may_bypass {
+            _ if head.headers.contains_key(headers::IGNORE_PULL) => &self.uncounted,
+            true => &self.mirrored,
+            false => &self.upstreams,
+        };
         let upstreams = &(Arc::new(upstreams.for_audience(audience)) as Arc<dyn Upstreams>);
         if !is_trusted && upstreams.requires_auth(name) {
             let why = "authentication required for this private upstream registry";

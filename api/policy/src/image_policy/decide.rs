@@ -14,7 +14,7 @@ use super::namespace::NamespacePolicy;
 use super::release_age;
 use super::rules::{Requirements, Rule};
 use super::scope::EffectivePolicy;
-use super::vulnerabilities::{Check, Condition};
+use super::vulnerabilities::{Check, Condition, ScanCheck, ScanFacts, ScanRequirement};
 
 /// The result of evaluating only the image's name.
 enum NameDecision<'s> {
@@ -136,6 +136,21 @@ fn condition(policy: &EffectivePolicy<'_>, rule: Option<&Rule>) -> Option<(Condi
     }
 }
 
+impl EffectivePolicy<'_> {
+    /// Returns what the image's `vulnerabilities` condition needs to know, if it has one. No other rule is checked.
+    pub fn scan_requirement(self, image: &ImageName) -> Option<ScanRequirement> {
+        Some(condition(&self, self.settings.rule_for(image))?.0.needs)
+    }
+
+    /// Checks the image's `vulnerabilities` condition, if it has one. No other rule is checked.
+    pub fn check_scan(self, image: &ImageName, facts: &ScanFacts) -> Option<ScanCheck> {
+        let (condition, _) = condition(&self, self.settings.rule_for(image))?;
+        let Check { denial, findings, warnings } = condition.check(image, facts, &self.policy.exceptions);
+        let (denial, findings) = (denial.map(|(_, why)| why), findings.into_iter().cloned().collect());
+        Some(ScanCheck { denial, mode: self.settings.mode, findings, warnings })
+    }
+}
+
 /// Returns the minimum release age of an image that `rule` or the default allows, if it has one.
 fn minimum_age(policy: &EffectivePolicy<'_>, rule: Option<&Rule>) -> Option<Duration> {
     Some(policy.settings.release_age_for(rule)).filter(|age| !age.is_zero() && !policy.is_for_pushed)
@@ -160,9 +175,10 @@ pub(super) fn decide(policy: &EffectivePolicy<'_>, image: &ImageName, facts: &Fa
         return decision(policy, image, Some(denial), by, why);
     }
     let Some((condition, by)) = condition(policy, rule) else { return allowed(policy, image, rule) };
-    let Check { denial, warnings } = condition.check(image, &facts.scan, &policy.policy.exceptions);
+    let Check { denial, warnings, .. } = condition.check(image, &facts.scan, &policy.policy.exceptions);
     match denial {
         Some((denial, why)) => {
+            let why = facts.scan.operator_advice.iter().fold(why, |why, advice| format!("{why}; {advice}"));
             let denied = decision(policy, image, Some(denial), by, why);
             // A new vulnerability must not stop a workload from replacing its Pods.
             let is_waived = facts.scan.is_from_controller && denied.mode == Mode::Enforce;

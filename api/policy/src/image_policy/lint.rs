@@ -109,8 +109,13 @@ impl Linter {
     fn check_vulnerabilities(&mut self, document: &Document) {
         let top = &document.top;
         if document.vulnerabilities().all(Option::is_none) {
-            let why = "vulnerabilityExceptions has no effect: the policy has no `vulnerabilities` condition";
-            return self.warnings.extend((!document.exceptions.is_empty()).then(|| why.to_owned()));
+            let lists = [
+                ("vulnerabilityExceptions", document.exceptions.len()),
+                ("vulnerabilityControllers", document.controllers.as_ref().map_or(0, Vec::len)),
+            ];
+            let why = "has no effect: the policy has no `vulnerabilities` condition";
+            let unused = lists.iter().filter(|(_, count)| *count > 0);
+            return self.warnings.extend(unused.map(|(field, _)| format!("{field} {why}")));
         }
         let allows_tags = document.sections().any(|section| {
             let is_checked = section.vulnerabilities.or(top.vulnerabilities).flatten().is_some();

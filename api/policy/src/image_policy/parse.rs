@@ -30,6 +30,7 @@ pub(super) const TOP: &[&str] = &[
     "minimumReleaseAge",
     "vulnerabilities",
     "vulnerabilityExceptions",
+    "vulnerabilityControllers",
     "allow",
     "deny",
     "keys",
@@ -79,6 +80,8 @@ pub(super) struct Document {
     pub(super) exceptions: Vec<Exception>,
     /// Whether the field `vulnerabilityExceptions` is present, even if it is empty.
     pub(super) has_exceptions: bool,
+    /// The user names in `vulnerabilityControllers`, if the field is present.
+    pub(super) controllers: Option<Vec<String>>,
     /// The warnings about how values are written.
     pub(super) warnings: Vec<String>,
 }
@@ -157,7 +160,10 @@ fn sections(reader: &mut Reader, root: &Node) -> Option<Document> {
         }
     }
     let exceptions = vulnerabilities::exceptions(reader, &fields);
+    let controllers =
+        fields.has("vulnerabilityControllers").then(|| vulnerabilities::controllers(reader, &fields));
     Some(Document {
+        controllers,
         warnings: std::mem::take(&mut reader.warnings),
         top,
         overrides,

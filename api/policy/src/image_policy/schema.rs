@@ -36,6 +36,9 @@ struct Policy {
     vulnerabilities: Option<Vulnerabilities>,
     /// Vulnerabilities that some images may have for a limited time.
     vulnerability_exceptions: Option<Vec<VulnerabilityException>>,
+    /// Kubernetes user names of operators. `vulnerabilities` does not deny them a digest that has recently run in the
+    /// namespace.
+    vulnerability_controllers: Option<Vec<String>>,
     /// Allowed images. The most specific matching rule applies, and deny wins a tie.
     allow: Option<Vec<Allow>>,
     /// Denied images.
@@ -195,13 +198,15 @@ struct VulnerabilityLimits {
     max_age: Option<String>,
 }
 
-/// Allows one vulnerability in some images until a date.
+/// Allows a vulnerability, or all vulnerabilities of a package, in some images until a date.
 #[derive(JsonSchema)]
 #[schemars(rename_all = "camelCase", deny_unknown_fields)]
 #[expect(dead_code, reason = "only its schema is used")]
 struct VulnerabilityException {
-    /// ID of the vulnerability, such as CVE-2021-44228.
-    id: String,
+    /// ID of the vulnerability, such as CVE-2021-44228. Required without `package`.
+    id: Option<String>,
+    /// Exact name of a package, such as linux-libc-dev.
+    package: Option<String>,
     image: ImagePattern,
     /// First day (UTC) without the exception, such as 2027-03-01. At most 366 days ahead.
     #[schemars(regex(pattern = r"^[0-9]{4}-[0-9]{2}-[0-9]{2}$"))]

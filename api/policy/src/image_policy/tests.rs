@@ -201,7 +201,8 @@ mutate:
     assert_eq!(
         invalid[3].to_string(),
         "line 4, column 1: forbidTag: unknown field; expected one of version, mode, default, forbidTags, \
-         requireDigest, minimumReleaseAge, vulnerabilities, vulnerabilityExceptions, allow, deny, keys, identities, namespaces, mutate"
+         requireDigest, minimumReleaseAge, vulnerabilities, vulnerabilityExceptions, vulnerabilityControllers, \
+         allow, deny, keys, identities, namespaces, mutate"
     );
     assert!(invalid[8].why.contains("exists, replicated, resolves"), "{}", invalid[8]);
     for (text, why) in [

@@ -5,12 +5,14 @@ mod parse;
 mod tests;
 
 use std::cmp::Reverse;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use trow_api_spec::ImageName;
 use trow_raft_types::clock;
 
+use super::decision::Mode;
 use super::denial::Denial;
 use super::facts::Fact;
 use super::index::Index;
@@ -19,7 +21,7 @@ use crate::yaml::Position;
 use crate::yaml::reader::Invalid;
 #[cfg(test)]
 pub(super) use parse::{CONDITION, EXCEPTION};
-pub(super) use parse::{condition, exceptions};
+pub(super) use parse::{condition, controllers, exceptions};
 
 /// The number of findings that a message names.
 const NAMED_MAX: usize = 3;
@@ -72,6 +74,8 @@ pub struct ScanFacts {
     pub now: u64,
     /// Whether a controller creates the object from a template that was admitted earlier.
     pub is_from_controller: bool,
+    /// Advice that is added to a denial, because the requester may be an operator that replaces a Pod.
+    pub operator_advice: Option<String>,
     /// Other names of the same image, which exceptions may also match.
     pub aliases: Vec<ImageName>,
 }
@@ -81,7 +85,9 @@ pub struct ScanFacts {
 pub(super) struct Exception {
     field: String,
     at: Position,
-    id: String,
+    /// At least one of the two is set, and a finding must match all that are.
+    id: Option<String>,
+    package: Option<String>,
     image: Arc<Index>,
     /// The end in seconds since the Unix epoch.
     until: u64,
@@ -89,17 +95,37 @@ pub(super) struct Exception {
 
 /// The result of checking a condition.
 #[derive(Debug, Default)]
-pub(super) struct Check {
+pub(super) struct Check<'f> {
     pub(super) denial: Option<(Denial, String)>,
+    /// The findings that cause the denial.
+    pub(super) findings: Vec<&'f Finding>,
     pub(super) warnings: Vec<String>,
+}
+
+/// The result of checking only the `vulnerabilities` condition of an image.
+#[derive(Clone, Debug)]
+pub struct ScanCheck {
+    /// Why the condition denies the image.
+    pub denial: Option<String>,
+    /// The mode of the policy.
+    pub mode: Mode,
+    /// The findings that cause the denial.
+    pub findings: Vec<Finding>,
+    /// The warnings of a review.
+    pub warnings: Vec<String>,
 }
 
 impl Condition {
     /// Checks an image's scan result.
-    pub(super) fn check(&self, image: &ImageName, facts: &ScanFacts, exceptions: &[Exception]) -> Check {
+    pub(super) fn check<'f>(
+        &self,
+        image: &ImageName,
+        facts: &'f ScanFacts,
+        exceptions: &[Exception],
+    ) -> Check<'f> {
         let unscanned = |denial, why| match self.denies_unscanned {
-            true => Check { denial: Some((denial, why)), warnings: Vec::new() },
-            false => Check { denial: None, warnings: vec![why] },
+            true => Check { denial: Some((denial, why)), ..Check::default() },
+            false => Check { warnings: vec![why], ..Check::default() },
         };
         match facts.outcome.known() {
             Err(why) => {
@@ -116,16 +142,16 @@ impl Condition {
         }
     }
 
-    fn check_findings(
+    fn check_findings<'f>(
         &self,
-        reports: &[Arc<Report>],
+        reports: &'f [Arc<Report>],
         gaps: &[Gap],
         excepted: &[&Exception],
         now: u64,
-    ) -> Check {
+    ) -> Check<'f> {
         let ScanRequirement { severity, fixable, .. } = self.needs;
         let matters = |it: &&Finding| {
-            it.reaches(severity, fixable) && !excepted.iter().any(|exception| it.has_id(&exception.id))
+            it.reaches(severity, fixable) && !excepted.iter().any(|exception| exception.covers(it))
         };
         // A publication date in the future must not create a grace period that the policy does not have.
         let grace_end = |it: &Finding| {
@@ -141,13 +167,15 @@ impl Condition {
         if let Some(end) = in_grace.iter().filter_map(|it| grace_end(it)).min() {
             check.warnings.push(format!("the grace period ends on {} for {}", date(end), describe(in_grace)));
         }
-        for Exception { id, until, .. } in excepted {
+        for exception in excepted {
             if reports
                 .iter()
                 .flat_map(|report| &report.findings)
-                .any(|it| it.reaches(severity, fixable) && it.has_id(id))
+                .any(|it| it.reaches(severity, fixable) && exception.covers(it))
             {
-                check.warnings.push(format!("an exception allows {id} until {}", date(*until)));
+                check
+                    .warnings
+                    .push(format!("an exception allows {exception} until {}", date(exception.until)));
             }
         }
         if !gaps.is_empty() {
@@ -157,9 +185,9 @@ impl Condition {
         if !denying.is_empty() {
             let why = format!(
                 "the image has {}: update the image, or ask the policy's owner for an exception",
-                describe(denying)
+                describe(denying.clone())
             );
-            check.denial = Some((Denial::Vulnerable, why));
+            (check.denial, check.findings) = (Some((Denial::Vulnerable, why)), denying);
         }
         check
     }
@@ -183,7 +211,23 @@ fn date(seconds: u64) -> String {
     clock::timestamp(seconds.saturating_mul(1000)).chars().take_while(|c| *c != 'T').collect()
 }
 
+impl fmt::Display for Exception {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.id.as_deref().unwrap_or("all vulnerabilities"))?;
+        self.package.iter().try_for_each(|package| write!(f, " of {package}"))
+    }
+}
+
 impl Exception {
+    pub(super) fn has_package(&self) -> bool {
+        self.package.is_some()
+    }
+
+    fn covers(&self, finding: &Finding) -> bool {
+        self.id.as_ref().is_none_or(|id| finding.has_id(id))
+            && self.package.as_ref().is_none_or(|name| finding.package.name.eq_ignore_ascii_case(name))
+    }
+
     fn matches(&self, image: &ImageName) -> bool {
         let segments: Vec<&str> =
             std::iter::once(image.host.as_str()).chain(image.path.as_str().split('/')).collect();
@@ -192,8 +236,8 @@ impl Exception {
 
     /// Returns a warning if the exception has expired at `now`.
     pub(super) fn expiry_warning(&self, now: u64) -> Option<String> {
-        let Exception { field, id, until, .. } = self;
-        (*until <= now).then(|| format!("{field} for {id} expired on {}: remove it", date(*until)))
+        let Exception { field, until, .. } = self;
+        (*until <= now).then(|| format!("{field} for {self} expired on {}: remove it", date(*until)))
     }
 
     /// Returns an error if the exception ends too long after `now`.

@@ -31,15 +31,23 @@ pub fn workloads(view: &View, repo: &RepoName, digest: &Digest) -> Result<Vec<Ru
 /// # Errors
 /// Fails if the metadata store cannot be read.
 pub fn workloads_of_part(view: &View, part: Digest) -> Result<Vec<RunningImage>, StateError> {
+    let mut users = Vec::new();
+    for image in images_with(view, part)? {
+        users.extend(view.running(Some(&image))?);
+    }
+    Ok(users)
+}
+
+/// Returns a manifest and the indexes that list it, in any repository.
+///
+/// # Errors
+/// Fails if the metadata store cannot be read.
+pub fn images_with(view: &View, part: Digest) -> Result<BTreeSet<Digest>, StateError> {
     let mut images = BTreeSet::from([part]);
     for repo in view.repos_with_manifest(&part)? {
         images.extend(image::with_parents(view, &repo, part)?);
     }
-    let mut users = Vec::new();
-    for image in &images {
-        users.extend(view.running(Some(image))?);
-    }
-    Ok(users)
+    Ok(images)
 }
 
 /// Returns the error message that rejects a manual delete, if workloads use the manifest. It names

@@ -51,6 +51,10 @@ impl Writer {
             policy["namespaces"][0]["mutate"] = false.into();
             policy["allow"][0]["mutate"] = false.into();
         }
+        if level >= Some(trow_raft_types::command::WORKLOADS_LEVEL.into()) {
+            policy["vulnerabilityControllers"] = json!(["system:serviceaccount:kafka:operator"]);
+            policy["vulnerabilityExceptions"][0]["package"] = "linux-libc-dev".into();
+        }
         // An image that is admitted before its minimum release age is set, and therefore stays allowed.
         let mut images = BTreeMap::new();
         if has_presence {

@@ -14,7 +14,7 @@ use chaos_tests::report::{check_history, scenario};
 use chaos_tests::upstream::Upstream;
 use chaos_tests::{audit, binary, fault};
 use trow_raft_types::command::{
-    MUTATE_LEVEL, PRESENCE_LEVEL, RECORDS_LEVEL, SCAN_LEVEL, SYNTAX_LEVEL, TRUST_LEVEL,
+    MUTATE_LEVEL, PRESENCE_LEVEL, RECORDS_LEVEL, SCAN_LEVEL, SYNTAX_LEVEL, TRUST_LEVEL, WORKLOADS_LEVEL,
 };
 
 use super::opened::{alone, risen};
@@ -137,6 +137,10 @@ async fn three(released: &Path, fixture: Option<&str>) -> Result<()> {
         let policy =
             "version: 1\nidentities: {ci: {issuer: 'https://i.test', sourceRepository: git.test/acme/app}}\n";
         set(&cluster, "policy", policy, 1, "because a `sourceRepository` has no scheme").await?;
+    }
+    if (SYNTAX_LEVEL..WORKLOADS_LEVEL).contains(&u32::try_from(record.level)?) {
+        let policy = "version: 1\nvulnerabilityControllers: []\n";
+        set(&cluster, "policy", policy, 1, "because it has `vulnerabilityControllers`").await?;
     }
     for index in 0..3 {
         stop(&mut cluster, index)?;

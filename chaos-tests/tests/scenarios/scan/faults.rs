@@ -83,23 +83,31 @@ async fn failures() -> Result<()> {
     fixture.expect_output(0, "vulns", "Not scanned: team-a/app:bad.").await?;
     fixture.expect_output(1, "scan image team-a/app:bad", "FATAL <b>unreadable</b>").await?;
 
-    // The notes of two unfinished scans, as two deaths leave them.
-    let heavy = Artifact::image(&[])?;
-    worker.signal(Signal::TERM);
-    ensure!(
-        worker.wait(WAIT_LIMIT)?.is_some_and(|status| status.success()),
-        "SIGTERM does not end the worker"
-    );
-    std::fs::write(
-        worker.data_dir.join("trow-scan/unfinished.json"),
-        format!(r#"{{"{}": 2}}"#, heavy.digest),
-    )?;
-    heavy.push(&fixture.nodes[0], "team-a/app", "heavy").await?;
-    worker.start()?;
-    until("the image is given up", WAIT_LIMIT, async || {
-        Ok(fixture.expect_exit(0, "scan status").await?.contains("died twice"))
-    })
-    .await?;
+    // An eviction sends SIGTERM, and deletes the worker's disk.
+    Artifact::image(&[("file", b"endless")])?.push(&fixture.nodes[0], "team-a/app", "heavy").await?;
+    for eviction in 1..=2 {
+        until("the worker scans the image", WAIT_LIMIT, async || Ok(scanner.is_stuck())).await?;
+        worker.signal(Signal::TERM);
+        ensure!(
+            worker.wait(WAIT_LIMIT)?.is_some_and(|status| status.success()),
+            "SIGTERM does not end the worker"
+        );
+        scanner.forget_everything()?;
+        Artifact::image(&[])?.push(&fixture.nodes[0], "team-a/app", &eviction.to_string()).await?;
+        worker.start()?;
+        registry.until_found(LOG4SHELL.id, 1 + eviction).await?;
+    }
+    fixture.expect_output(0, "scan status", "the worker stopped 2 times").await?;
+    ensure!(!scanner.is_stuck());
+
+    std::fs::remove_file(worker.data_dir.join("trow-scan/cache/java-db/trivy-java.db"))?;
+    // The fake scanner gets stuck only once for each disk.
+    std::fs::write(worker.data_dir.join("trow-scan/stuck"), "")?;
     ensure!(registry.ids("team-a/app:heavy").await? == [LOG4SHELL.id], "a request does not retry the scan");
+
+    scanner.require_layers()?;
+    fixture
+        .expect_output(0, "scan image team-a/app:good --recreate", "1 critical (only the SBOM was matched)")
+        .await?;
     registry.fixture.done()
 }

@@ -17,6 +17,7 @@ use super::fixture::{HOST, Registry};
 use crate::released::review::Hooks;
 
 const POLICY: &str = "version: 1\ndefault: allow\nvulnerabilities: { severity: critical, grace: 0s }\n";
+const OPERATOR: &str = "system:serviceaccount:kafka:operator";
 const CONTROLLER: &str = "system:serviceaccount:kube-system:replicaset-controller";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -118,6 +119,31 @@ async fn run() -> Result<()> {
             .await?
             .is_none()
     );
+
+    let check = "scan image team-a/app:1 --policy --namespace shop";
+    fixture.expect_output(0, check, "Not listed: 1 critical, 300 high.").await?;
+    let package = json!({ "package": "log4j-core", "image": format!("{HOST}/team-a/app:1"), "until": day(2), "reason": "r" });
+    let strict =
+        format!("{POLICY}namespaces: [{{ match: [shop], vulnerabilities: {{ severity: high }} }}]\n");
+    registry.set("policy", &strict, 0).await?;
+    fixture.expect_output(1, check, "CVE-2020-299").await?;
+    for flags in ["--policy", "--severity critical"] {
+        let output = fixture.expect_exit(1, &format!("scan image team-a/app:1 {flags}")).await?;
+        ensure!(
+            output.contains("Log4Shell")
+                && !output.contains("Lower")
+                && output.contains("Not listed: 300 high."),
+            "{output}"
+        );
+    }
+    let why = denial("Pod", OPERATOR, &own).await?.context("an operator is exempt")?;
+    ensure!(why.contains("add it to vulnerabilityControllers"), "{why}");
+    let warned =
+        registry.set("policy", &format!("{strict}vulnerabilityControllers: ['{OPERATOR}']"), 0).await?;
+    let why = denial("Pod", OPERATOR, &own).await?.context("an image that never ran is a replacement")?;
+    ensure!(warned.contains("retention.running") && why.contains("retention.running"), "{warned}{why}");
+    registry.set("policy", &format!("{strict}vulnerabilityExceptions: [{package}]"), 0).await?;
+    fixture.expect_output(0, check, "an exception allows all vulnerabilities of log4j-core").await?;
 
     let mut times = Vec::new();
     for _ in 0..require::size(100, 2000) {

@@ -636,19 +636,33 @@ spec:
                     "description": "Limits on known vulnerabilities, or none to disable them. The most specific value applies.",
                     "x-kubernetes-preserve-unknown-fields": true
                   },
+                  "vulnerabilityControllers": {
+                    "description": "Kubernetes user names of operators. `vulnerabilities` does not deny them a digest that has recently run in the namespace.",
+                    "items": {
+                      "type": "string"
+                    },
+                    "nullable": true,
+                    "type": "array"
+                  },
                   "vulnerabilityExceptions": {
                     "description": "Vulnerabilities that some images may have for a limited time.",
                     "items": {
-                      "description": "Allows one vulnerability in some images until a date.",
+                      "description": "Allows a vulnerability, or all vulnerabilities of a package, in some images until a date.",
                       "properties": {
                         "id": {
-                          "description": "ID of the vulnerability, such as CVE-2021-44228.",
+                          "description": "ID of the vulnerability, such as CVE-2021-44228. Required without `package`.",
+                          "nullable": true,
                           "type": "string"
                         },
                         "image": {
                           "description": "host/path[:tag], where * matches within a segment and ** matches any number of segments.",
                           "maxLength": 512,
                           "pattern": "^[a-z0-9._:*/-]+(:[A-Za-z0-9._*-]+)?$",
+                          "type": "string"
+                        },
+                        "package": {
+                          "description": "Exact name of a package, such as linux-libc-dev.",
+                          "nullable": true,
                           "type": "string"
                         },
                         "reason": {
@@ -662,7 +676,6 @@ spec:
                         }
                       },
                       "required": [
-                        "id",
                         "image",
                         "until",
                         "reason"

@@ -707,6 +707,7 @@ spec:
               memory: 2Gi
             requests:
               cpu: 1
+              ephemeral-storage: 10Gi
               memory: 2Gi
           volumeMounts:
             - name: trivy
@@ -736,6 +737,7 @@ spec:
               memory: 2Gi
             requests:
               cpu: 1
+              ephemeral-storage: 10Gi
               memory: 2Gi
           volumeMounts:
             - name: scratch

@@ -37,13 +37,17 @@ pub(crate) async fn purge(
     let images = manifests.iter().map(|(repo, digest)| format!("{repo}@{digest}")).collect();
     let blobs: Vec<Digest> = blobs.into_iter().collect();
     if !dry_run {
+        let digests: Vec<Digest> = manifests.iter().map(|(_, digest)| *digest).collect();
+        let (artifacts, sboms) = steps.read(move |view| trow_scan::purge_of(view, digests)).await?;
         // The metadata tracks pending purges per blob only. If there are no blobs, a manifest digest stands in.
-        let noted = if blobs.is_empty() {
+        let mut noted: Vec<Digest> = if blobs.is_empty() {
             manifests.iter().take(1).map(|(_, digest)| *digest).collect()
         } else {
             blobs.clone()
         };
-        steps.commit(Command::Purge { manifests: manifests.into_iter().collect(), blobs: noted }).await?;
+        noted.extend(sboms);
+        let manifests = manifests.into_iter().chain(artifacts).collect();
+        steps.commit(Command::Purge { manifests, blobs: noted }).await?;
         tracing::info!(%image, ?images, ?blobs, "purged images");
     }
     Ok(ImagePurgeResponse { images, blobs, holders: steps.read(pending_members).await? })

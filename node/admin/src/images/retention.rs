@@ -1,30 +1,26 @@
-//! The retention policy, its deletion plan, and the workloads that use an image.
+//! The retention policy and its deletion plan.
 
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use axum::body::Body;
-use trow_api_admin::endpoints::images::ListImageUsers;
 use trow_api_admin::endpoints::policy::{
     CheckRetentionPolicy, GetRetentionHistory, GetRetentionPlan, GetRetentionPolicy, PreviewRetentionPlan,
     SetRetentionPolicy,
 };
-use trow_api_admin::types::images::{
-    ImageWorkload, InUseTracking, PlannedDeletion, RetentionPlan, WorkloadList,
-};
+use trow_api_admin::types::images::{InUseTracking, PlannedDeletion, RetentionPlan};
 use trow_api_admin::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse};
 use trow_api_admin::types::target::Target;
 use trow_api_policy::image_policy::LENGTH_MAX;
 use trow_api_policy::retention::plan::{Clock, PendingDeletion};
 use trow_api_policy::retention::usage::Usage;
 use trow_api_policy::retention::{self, RetentionPolicy};
-use trow_api_spec::ImageName;
 use trow_blobs::gc::steps::StepRunner;
 use trow_blobs::gc::{Settings, in_use};
 use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::{PolicyKind, StateError, View};
 use trow_raft_types::command::HISTORY_LEVEL;
-use trow_raft_types::{Command, Outcome, Reference, Rejection, RepoName};
+use trow_raft_types::{Command, Outcome, Rejection, RepoName};
 
 use super::Images;
 use crate::error::AdminError;
@@ -187,44 +183,6 @@ pub(crate) fn planned(repo: &RepoName, due: PendingDeletion) -> PlannedDeletion 
         rule: format!("delete[{}]", due.rule),
         in_ms: u64::try_from(due.notice_remaining.as_millis()).unwrap_or(u64::MAX),
     }
-}
-
-pub(crate) async fn users(
-    steps: &StepRunner,
-    settings: Settings,
-    query: ListImageUsers,
-) -> Result<WorkloadList, AdminError> {
-    let as_a_pod_names_it = query.image.parse::<ImageName>().ok().map(|name| Target {
-        reference: name.digest.map(Reference::Digest).or(name.tag.map(Reference::Tag)),
-        repo: name.path,
-    });
-    let read = move |view: &View| {
-        for image in query.image.parse::<Target>().ok().into_iter().chain(as_a_pod_names_it) {
-            if let Some(users) = users_of(view, &image)? {
-                return Ok(Ok(WorkloadList { running: in_use_tracking(view, settings)?, users }));
-            }
-        }
-        Ok(Err(AdminError::NotFound(format!("no image {:?} was pushed to this registry", query.image))))
-    };
-    steps.read(read).await?
-}
-
-/// Returns the workloads that use `image`, or `None` if it does not exist.
-fn users_of(view: &View, image: &Target) -> Result<Option<Vec<ImageWorkload>>, StateError> {
-    let (manifests, time, mut users) = (super::target::manifests(image, view)?, view.time()?, Vec::new());
-    for manifest in &manifests {
-        for one in retention::running::workloads(view, &image.repo, manifest)? {
-            let gone_ms = one.gone_since.map(|since| time.saturating_sub(since));
-            users.extend(one.users.into_iter().map(|user| ImageWorkload {
-                user,
-                digest: one.digest,
-                gone_ms,
-            }));
-        }
-    }
-    users.sort_by(|a, b| (&a.user, a.digest, a.gone_ms).cmp(&(&b.user, b.digest, b.gone_ms)));
-    users.dedup_by(|a, b| a.user == b.user && a.digest == b.digest);
-    Ok((!manifests.is_empty()).then_some(users))
 }
 
 pub(crate) fn in_use_tracking(view: &View, settings: Settings) -> Result<InUseTracking, StateError> {

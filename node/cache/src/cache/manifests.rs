@@ -145,6 +145,21 @@ impl Manifests {
         reference: &Reference,
         head: bool,
     ) -> Result<PulledManifest, PullError> {
+        let pulled = self.uncounted(name, reference, head).await?;
+        self.usage.record(name.as_stored(), &pulled.digest);
+        Ok(pulled)
+    }
+
+    /// Like [`Manifests::manifest`], but does not postpone the manifest's expiry.
+    ///
+    /// # Errors
+    /// See [`PullError`].
+    pub async fn uncounted(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+        head: bool,
+    ) -> Result<PulledManifest, PullError> {
         check_allowed(&self.registries, name)?;
         let here = match reference {
             Reference::Digest(digest) => self.fetcher.local(name, digest, head)?,
@@ -155,9 +170,6 @@ impl Manifests {
             None => self.through_fetcher(name, reference, head).await,
         };
         self.meter.count_response(&pulled);
-        if let Ok(pulled) = &pulled {
-            self.usage.record(name.as_stored(), &pulled.digest);
-        }
         pulled
     }
 

@@ -10,10 +10,11 @@ use trow_layout::{Blob, LayoutWriter, file_name};
 use trow_raft_types::{Digest, Reference, clock};
 use trow_scan::scanner::{DatabaseKind, ScannerError, Trivy};
 
-use crate::client::registry::Registry;
+use crate::client::registry::{Fetched, Registry};
 use crate::export::download::Download;
 use crate::failure::Failure;
 
+/// How often the registry is asked for a new database. That costs its upstream one HEAD request.
 const HOUR: Duration = Duration::from_secs(3600);
 /// The delay after a first failure. It doubles up to an hour.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -32,22 +33,27 @@ pub(super) struct Updater {
     pub(super) error: Option<String>,
 }
 
-#[derive(Deserialize)]
-struct Layers {
-    layers: Vec<Layer>,
+/// The blobs of a manifest.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Blobs {
+    pub(super) config: Option<Layer>,
+    pub(super) layers: Vec<Layer>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Layer {
+    #[serde(default)]
     media_type: String,
     #[serde(flatten)]
     pub(super) blob: Blob,
 }
 
-/// Returns the layers of a manifest.
-pub(super) fn layers(manifest: &[u8]) -> Vec<Layer> {
-    serde_json::from_slice::<Layers>(manifest).map(|it| it.layers).unwrap_or_default()
+impl Blobs {
+    pub(super) fn of(manifest: &[u8]) -> Blobs {
+        serde_json::from_slice(manifest).unwrap_or_default()
+    }
 }
 
 impl Updater {
@@ -62,14 +68,16 @@ impl Updater {
         }
     }
 
-    /// Checks for a new database if that is due, or if the registry has another one. Returns whether it checked.
+    /// Checks for a new database if that is due, if the registry has another one, or if the worker's is gone. Returns
+    /// whether it checked.
     pub(super) async fn update(
         &mut self,
         trivy: &Trivy,
         registry: &Registry,
         source: DatabaseSource,
     ) -> bool {
-        if Instant::now() < self.next && self.source.as_ref() == Some(&source) {
+        let is_lost = self.error.is_none() && trivy.database(self.kind).is_none();
+        if Instant::now() < self.next && self.source.as_ref() == Some(&source) && !is_lost {
             return false;
         }
         let name = format!("{}:{}", source.repo, source.reference);
@@ -79,9 +87,8 @@ impl Updater {
             tracing::warn!(database = name, cause = cause.to_string(), "failed to update database");
             format!("failed to update {name}: {cause}")
         });
-        let interval = if self.kind == DatabaseKind::Java { 7 * 24 * HOUR } else { 12 * HOUR };
         (self.next, self.retry_delay) = match self.error {
-            None => (Instant::now() + interval, RETRY_DELAY),
+            None => (Instant::now() + HOUR, RETRY_DELAY),
             Some(_) => (Instant::now() + self.retry_delay, HOUR.min(self.retry_delay * 2)),
         };
         self.source = Some(source);
@@ -94,10 +101,21 @@ impl Updater {
         registry: &Registry,
         source: &DatabaseSource,
     ) -> Result<(), Failure> {
-        let failed = |why: &str| Failure::Failed(why.to_owned());
         let reference: Reference = source.reference.parse().map_err(|_| failed("the tag is invalid"))?;
         let fetched = registry.manifest(&source.repo, &reference).await?;
         let fetched = fetched.ok_or_else(|| failed("it was not found: check the name, or import it"))?;
+        self.install(trivy, registry, source, &fetched).await?;
+        fetched.stale.map_or(Ok(()), |why| Err(failed(&format!("a newer one may exist: {why}"))))
+    }
+
+    /// Switches to the database of a manifest, unless that is in use.
+    async fn install(
+        &mut self,
+        trivy: &Trivy,
+        registry: &Registry,
+        source: &DatabaseSource,
+        fetched: &Fetched,
+    ) -> Result<(), Failure> {
         let origin = fetched.manifest.file.digest;
         if trivy.database(self.kind).is_some_and(|(_, current)| current == origin) {
             return Ok(());
@@ -105,7 +123,7 @@ impl Updater {
         if let Some((_, why)) = self.rejected.as_ref().filter(|(rejected, _)| *rejected == origin) {
             return Err(failed(why));
         }
-        let layers = layers(&fetched.bytes).into_iter();
+        let layers = Blobs::of(&fetched.bytes).layers.into_iter();
         let blob =
             layers.filter(|layer| layer.media_type == self.kind.media_type()).map(|layer| layer.blob).next();
         let blob = blob.filter(|blob| blob.size <= ARCHIVE_MAX).ok_or_else(|| {
@@ -134,4 +152,8 @@ impl Updater {
             }
         }
     }
+}
+
+fn failed(why: &str) -> Failure {
+    Failure::Failed(why.to_owned())
 }

@@ -1,14 +1,16 @@
 //! `trow scan image`: waits for a current result, and turns it into an exit code.
 
+use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use clap::Args;
+use serde::Serialize;
 use tokio::time::{Instant, sleep};
-use trow_api_admin::endpoints::scan::{GetImageScan, RequestScan};
+use trow_api_admin::endpoints::scan::{GetImageScan, GetScanDecision, RequestScan};
 use trow_api_admin::text::pluralize;
-use trow_api_admin::types::scan::{ImageScan, database_age};
+use trow_api_admin::types::scan::{ImageScan, PlatformScan, ScanDecision, database_age};
 use trow_api_policy::duration;
-use trow_api_policy::vulnerability::{Finding, Severity};
+use trow_api_policy::vulnerability::{Counts, Finding, Severity};
 
 use crate::client::registry::with_retries;
 use crate::client::{Client, ClientError, block_on};
@@ -28,12 +30,21 @@ const TITLE_SHOWN: usize = 60;
 pub struct ScanImage {
     /// REPO:TAG or REPO@DIGEST, or an upstream image with its host
     image: String,
-    /// Exit with 1 if a finding has at least this severity: low, medium, high or critical
+    /// List only the findings with at least this severity, and exit with 1 if there are any: low, medium, high or critical
     #[arg(long)]
     severity: Option<Severity>,
     /// With --severity: count only the findings that have a fix
     #[arg(long, requires = "severity")]
     fixable: bool,
+    /// Apply the image policy's `vulnerabilities` condition with its exceptions, and exit with 1 if it denies the image
+    #[arg(long, conflicts_with = "severity")]
+    policy: bool,
+    /// With --policy: the namespace in which the image will run [default: default]
+    #[arg(long, short = 'n', requires = "policy")]
+    namespace: Option<String>,
+    /// Read the layers again and recreate the SBOM, even if the result is current
+    #[arg(long)]
+    recreate: bool,
     /// How long to wait for the scan
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration::parse)]
     timeout: Duration,
@@ -41,32 +52,70 @@ pub struct ScanImage {
     common: Common,
 }
 
+/// The JSON output.
+#[derive(Serialize)]
+struct Outcome {
+    #[serde(flatten)]
+    scan: ImageScan,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    policy: Option<ScanDecision>,
+}
+
 impl ScanImage {
     pub(super) fn run(self) -> Result<(), Failure> {
         let (client, host) = (self.common.server.client()?, super::registry_host(&self.common.server)?);
-        let scan = block_on(self.wait_for_result(&client, host))?;
-        let printed = self.common.print(&scan, format_scan);
+        let outcome = block_on(async {
+            let scan = self.wait_for_result(&client, host.clone()).await?;
+            let (name, namespace) = (self.image.clone(), self.namespace.clone());
+            let request = GetScanDecision { name, host, digest: Some(scan.digest), namespace };
+            let decide = async || Ok(client.call(request.clone()).await?);
+            Ok(Outcome { scan, policy: if self.policy { Some(with_retries(decide).await?) } else { None } })
+        })?;
+        let (Outcome { scan, policy }, selected) = (&outcome, self.select(&outcome));
+        let printed = self.common.print(&outcome, |_| format_scan(scan, &selected));
+        let warn = |text: &str| note(&format_args!("warning: {}", escape(text)));
         if !scan.summary.caveats().is_empty() {
-            note(&format_args!(
-                "warning: vulnerabilities may be missing: {}",
-                scan.summary.caveats().join(", ")
-            ));
+            warn(&format!("vulnerabilities may be missing: {}", scan.summary.caveats().join(", ")));
         }
-        let Some(severity) = self.severity else { return Failure::if_stale(scan.stale, printed) };
-        match scan.findings.iter().filter(|it| it.reaches(severity, self.fixable)).count() {
-            0 => Failure::if_stale(scan.stale, printed),
-            count => {
-                let why = format!(
-                    "the image has {} of severity {severity} or above",
-                    pluralize(count as u64, "finding")
-                );
-                Err(Failure::Failed(why).after(printed))
+        let denial = match (policy, self.severity) {
+            (Some(decision), _) => {
+                if !decision.has_condition {
+                    warn("the image policy has no `vulnerabilities` condition for this image and namespace");
+                }
+                decision.warnings.iter().for_each(|text| warn(text));
+                let verb = if decision.is_enforced { "denies" } else { "is not enforced, but would deny" };
+                decision
+                    .denial
+                    .as_ref()
+                    .map(|why| format!("the image policy {verb} the image: {}", escape(why)))
             }
+            (None, Some(severity)) if !selected.is_empty() => {
+                let count = pluralize(selected.len() as u64, "finding");
+                Some(format!("the image has {count} of severity {severity} or above"))
+            }
+            (None, _) => None,
+        };
+        match denial {
+            Some(why) => Err(Failure::Failed(why).after(printed)),
+            None => Failure::if_stale(scan.stale || policy.as_ref().is_some_and(|it| it.stale), printed),
         }
     }
 
+    /// Returns the findings that the table lists: all that cause exit code 1, or all if none can.
+    fn select(&self, Outcome { scan, policy }: &Outcome) -> Vec<Finding> {
+        let key = |it: &Finding| (it.id.clone(), it.package.name.clone(), it.package.version.clone());
+        let policy = policy.as_ref().filter(|decision| decision.has_condition);
+        let denying: Option<HashSet<_>> = policy.map(|decision| decision.findings.iter().map(key).collect());
+        let is_selected = |it: &&Finding| {
+            denying.as_ref().is_none_or(|denying| denying.contains(&key(it)))
+                && self.severity.is_none_or(|severity| it.reaches(severity, self.fixable))
+        };
+        scan.findings.iter().filter(is_selected).cloned().collect()
+    }
+
     async fn wait_for_result(&self, client: &Client, host: Option<String>) -> Result<ImageScan, Failure> {
-        let (began, request) = (Instant::now(), RequestScan { name: self.image.clone(), host });
+        let (began, request) =
+            (Instant::now(), RequestScan { name: self.image.clone(), host, recreate: self.recreate });
         let mut scan = with_retries(async || Ok(client.call(request.clone()).await?)).await?;
         // The tag may move while this waits.
         let name = format!("{}@{}", scan.repo, scan.digest);
@@ -75,21 +124,38 @@ impl ScanImage {
         if let Some(problem) = scan.worker_problem.as_ref() {
             note(&format_args!("warning: {}", escape(problem)));
         }
-        while let Some(part) = scan.platforms.iter().find(|part| !part.is_current) {
-            if let Some(why) = part.failure.as_ref().filter(|_| !part.is_requested) {
-                return Err(Failure::Failed(format!("the scan of {name} failed: {}", escape(why))));
+        loop {
+            let is_missing = |part: &&PlatformScan| !part.is_current || self.recreate && part.needs_sbom;
+            let has_failed = |part: &PlatformScan| part.failure.is_some() && !part.is_requested;
+            let is_late = began.elapsed() >= self.timeout;
+            if let Some(part) =
+                scan.platforms.iter().find(|it| has_failed(it) && (is_missing(it) || self.recreate))
+            {
+                let why = escape(part.failure.as_deref().unwrap_or_default());
+                return Err(Failure::Failed(format!("the scan of {name} failed: {why}")));
             }
-            if began.elapsed() >= self.timeout {
-                let why = format!(
-                    "no scan result for {name} arrived in time: see `trow scan status`, or raise --timeout"
-                );
-                return Err(Failure::Failed(why));
-            }
+            let part = match scan.platforms.iter().find(is_missing) {
+                Some(_) if is_late => {
+                    let why = format!(
+                        "no scan result for {name} arrived in time: see `trow scan status`, or raise --timeout"
+                    );
+                    return Err(Failure::Failed(why));
+                }
+                Some(part) => part,
+                // A current result from an outdated SBOM is better than none.
+                None => match scan.platforms.iter().find(|part| part.needs_sbom) {
+                    Some(part) if !is_late && !has_failed(part) && scan.worker_problem.is_none() => part,
+                    Some(_) => {
+                        break note(&"warning: the SBOM is due to be recreated, and may lack packages");
+                    }
+                    None => break,
+                },
+            };
             sleep(POLL_INTERVAL).await;
             // A database that arrives in the meantime makes a result outdated, and needs another request.
             let next = match part.is_requested {
                 true => client.call(query(Some(0))).await,
-                false => client.call(RequestScan { name: name.clone(), host: None }).await,
+                false => client.call(RequestScan { name: name.clone(), ..RequestScan::default() }).await,
             };
             match next {
                 Ok(next) => scan = next,
@@ -105,17 +171,20 @@ impl ScanImage {
     }
 }
 
-fn format_scan(scan: &ImageScan) -> String {
+fn format_scan(scan: &ImageScan, listed: &[Finding]) -> String {
     let platforms: Vec<&str> = scan.platforms.iter().filter_map(|part| part.platform.as_deref()).collect();
     let platforms =
         if platforms.is_empty() { String::new() } else { format!(" ({})", escape(&platforms.join(", "))) };
     let age = scan.summary.database.map(database_age).unwrap_or_default();
     let summary =
         format!("{}@{}{platforms}\nVulnerabilities: {}. {age}", scan.repo, scan.digest, scan.summary);
-    if scan.findings.is_empty() {
-        summary
-    } else {
-        format!("{}\n\n{summary}", findings_table(&scan.findings))
+    let shown: BTreeSet<&Finding> = listed.iter().collect();
+    let rest = Counts::of(scan.findings.iter().filter(|it| !shown.contains(it))).nonzero();
+    let rest = Vec::from_iter(rest.map(|(severity, count)| format!("{count} {severity}"))).join(", ");
+    let rest = if rest.is_empty() { rest } else { format!("\nNot listed: {rest}.") };
+    match listed {
+        [] => summary + &rest,
+        _ => format!("{}\n\n{summary}{rest}", findings_table(listed)),
     }
 }
 

@@ -1,6 +1,6 @@
 //! `trow scan worker`: polls a node for images, and scans one at a time.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,16 +11,18 @@ use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
 use trow_api_admin::client::Call;
-use trow_api_admin::endpoints::scan::{GetScanSbom, PollScanQueue, SubmitScan};
+use trow_api_admin::endpoints::scan::{GetScanAnalysis, GetScanSbom, PollScanQueue, SubmitScan};
 use trow_api_admin::text::human_bytes;
-use trow_api_admin::types::scan::worker::{QueuedImage, ScanQueue, Submission, WorkerState};
+use trow_api_admin::types::scan::worker::{
+    Poll, QueuedImage, ScanInProgress, ScanQueue, Submission, WorkerState,
+};
 use trow_api_policy::vulnerability::Report;
 use trow_layout::{BlobList, Entry, LayoutWriter, file_name};
 use trow_raft_types::{Digest, Reference};
-use trow_scan::scanner::{DatabaseKind, ScannerError, Trivy, WorkDir};
+use trow_scan::scanner::{DatabaseKind, NewScan, PulledImage, ScannerError, Trivy, WorkDir};
 
-use super::database::{Updater, layers};
-use super::download_sbom;
+use super::database::{Blobs, Layer, Updater};
+use super::{download, download_sbom};
 use crate::client::registry::{Fetched, Registry, with_retries};
 use crate::client::{Server, block_on};
 use crate::export::download::Download;
@@ -52,7 +54,9 @@ pub struct ScanWorker {
 struct Worker {
     server: Server,
     trivy: Trivy,
-    scanning: Cell<Option<Digest>>,
+    scanning: RefCell<Option<ScanInProgress>>,
+    /// Whether no poll has succeeded yet.
+    is_first: Cell<bool>,
 }
 
 /// The reason that an image has no result.
@@ -79,15 +83,14 @@ impl ScanWorker {
                 ))
             })?;
             tracing::info!(scanner = trivy.version(), "scan worker started");
-            let worker = Worker { server, trivy, scanning: Cell::new(None) };
+            let worker = Worker { server, trivy, scanning: RefCell::new(None), is_first: Cell::new(true) };
             tokio::select! {
                 biased;
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
                 () = worker.run() => {}
             }
-            // An orderly stop does not count against the image.
-            let _ = worker.scanning.get().map(|digest| worker.trivy.dir().end(digest));
+            let _ = worker.trivy.dir().new_job();
             Ok(())
         })
     }
@@ -104,6 +107,7 @@ impl Worker {
                 outcome = self.round(self.state(database_error.clone()), &mut updaters) => outcome,
                 never = self.keep_in_contact(database_error) => never,
             };
+            self.scanning.take();
             let error = outcome.as_ref().err().map(Failure::to_string);
             match (&error, &last_error) {
                 (Some(cause), last) if last.as_ref() != Some(cause) => {
@@ -125,10 +129,17 @@ impl Worker {
     }
 
     fn state(&self, error: Option<String>) -> WorkerState {
-        let has_java = self.trivy.database(DatabaseKind::Java).is_some();
-        let database =
-            self.trivy.database(DatabaseKind::Vulnerabilities).filter(|_| has_java).map(|(date, _)| date);
-        WorkerState { scanner: self.trivy.version().to_owned(), database, error }
+        let date = |kind| self.trivy.database(kind).map(|(date, _)| date);
+        let java_database = date(DatabaseKind::Java);
+        let database = java_database.and(date(DatabaseKind::Vulnerabilities));
+        WorkerState { scanner: self.trivy.version().to_owned(), database, java_database, error }
+    }
+
+    async fn poll(&self, registry: &Registry, state: WorkerState) -> Result<ScanQueue, Failure> {
+        let poll = Poll { state, scanning: self.scanning.borrow().clone(), is_first: self.is_first.get() };
+        let queue = registry.admin().call(Call::json(PollScanQueue {}, &poll)).await?;
+        self.is_first.set(false);
+        Ok(queue)
     }
 
     /// Keeps the worker from counting as down during a long scan or download. Never returns.
@@ -136,7 +147,7 @@ impl Worker {
         loop {
             sleep(CONTACT_INTERVAL).await;
             if let Ok(registry) = self.connect() {
-                let _ = registry.admin().call(Call::json(PollScanQueue {}, &self.state(error.clone()))).await;
+                let _ = self.poll(&registry, self.state(error.clone())).await;
             }
         }
     }
@@ -144,18 +155,19 @@ impl Worker {
     /// Polls once, and works on the response. Returns whether there was anything to do.
     async fn round(&self, state: WorkerState, updaters: &mut [Updater; 2]) -> Result<bool, Failure> {
         let (registry, polled) = (self.connect()?, Instant::now());
-        let ScanQueue { images, database, java_database } =
-            registry.admin().call(Call::json(PollScanQueue {}, &state)).await?;
+        let ScanQueue { images, database, java_database } = self.poll(&registry, state.clone()).await?;
         let mut has_checked = false;
         for (updater, source) in updaters.iter_mut().zip([database, java_database]) {
             has_checked |= updater.update(&self.trivy, &registry, source).await;
         }
         // A slow failure of an update is soon due again, and must not keep the images waiting.
-        let date = self.trivy.database(DatabaseKind::Vulnerabilities).map(|(date, _)| date);
-        let Some(date) = state.database.filter(|reported| Some(*reported) == date) else {
+        let Some(date) = state.database.filter(|_| self.state(state.error.clone()) == state) else {
             return Ok(has_checked && updaters.iter().all(|updater| updater.error.is_none()));
         };
         for image in &images {
+            // If the worker stops now, the node knows which image to put last.
+            self.scanning.replace(Some(ScanInProgress { repo: image.repo.clone(), digest: image.digest }));
+            self.poll(&registry, state.clone()).await?;
             self.process(image, date).await?;
             if polled.elapsed() >= POLL_INTERVAL {
                 break;
@@ -166,36 +178,28 @@ impl Worker {
 
     /// Scans an image and submits the outcome. Fails if the node has stored nothing.
     async fn process(&self, image: &QueuedImage, database: u64) -> Result<(), Failure> {
-        let (QueuedImage { repo, digest, .. }, dir, began) = (image, self.trivy.dir(), Instant::now());
-        let local = |error: ScannerError| Failure::Failed(error.to_string());
-        self.scanning.set(Some(*digest));
-        let scanned = match dir.begin(*digest).map_err(local)? {
-            true => self.scan(image).await,
-            false => Err(ScanFailure::permanent(
-                "the worker died twice while it scanned this image: give it more memory",
-            )),
-        };
-        dir.end(*digest).map_err(local)?;
-        self.scanning.set(None);
-
-        let (repo, scanner) = (repo.clone(), self.trivy.version().to_owned());
+        let (QueuedImage { repo, digest, .. }, began) = (image, Instant::now());
         let empty = Submission {
-            repo,
-            scanner,
+            repo: repo.clone(),
+            scanner: self.trivy.version().to_owned(),
             database,
             report: None,
             sbom: None,
+            analysis: None,
+            used_analysis: false,
+            incomplete_java_database: None,
             error: None,
             is_temporary: false,
         };
+        let scanned = self.scan(image, empty.clone()).await;
+        let _ = self.trivy.dir().new_job();
         let ScanFailure { why, is_temporary } = match scanned {
-            Ok((report, sbom)) => {
-                let findings = report.findings.len();
-                match self.submit(*digest, &Submission { report: Some(report), sbom, ..empty.clone() }).await
-                {
+            Ok(submission) => {
+                let findings = submission.report.as_ref().map(|report| report.findings.len());
+                match self.submit(*digest, &submission).await {
                     Ok(()) => {
                         let ms = began.elapsed().as_millis() as u64;
-                        tracing::info!(repo = %image.repo, %digest, findings, rescan = image.has_sbom, ms, "image scanned");
+                        tracing::info!(repo = %image.repo, %digest, findings, rescan = submission.sbom.is_none(), ms, "image scanned");
                         return Ok(());
                     }
                     Err(rejected) => ScanFailure::from(rejected),
@@ -218,30 +222,60 @@ impl Worker {
         with_retries(attempt).await.map(drop)
     }
 
-    /// Returns the report, and the encoded SBOM if it is new.
-    async fn scan(&self, image: &QueuedImage) -> Result<(Report, Option<String>), ScanFailure> {
-        let (registry, job) = (self.connect()?, self.trivy.dir().new_job()?);
+    /// Completes the submission `empty` with the image's result.
+    async fn scan(&self, image: &QueuedImage, empty: Submission) -> Result<Submission, ScanFailure> {
+        let registry = self.connect()?;
         if image.has_sbom {
-            let request =
-                GetScanSbom { name: format!("{}@{}", image.repo, image.digest), host: None, platform: None };
-            let sbom = with_retries(async || download_sbom(registry.admin(), request.clone()).await).await?;
-            return Ok((self.trivy.find_vulnerabilities(&job, &sbom).await?, None));
+            match self.rescan(&registry, image).await {
+                Ok(report) => {
+                    return Ok(Submission {
+                        report: Some(report),
+                        used_analysis: image.has_analysis,
+                        ..empty
+                    });
+                }
+                // Another build of Trivy may be unable to use the analysis.
+                Err(ScanFailure { why, is_temporary: false }) if image.has_analysis => {
+                    tracing::info!(repo = %image.repo, digest = %image.digest, cause = why, "rescan failed, reading layers");
+                }
+                Err(failure) => return Err(failure),
+            }
         }
-        // The SBOM records this name.
-        let layout = image.digest.to_string().replace(':', "-");
-        let layers = download(&registry, image, &job.join(&layout)).await?;
-        let sbom = self.trivy.create_sbom(&job, &layout, layers).await?;
-        let report = self.trivy.find_vulnerabilities(&job, &sbom).await?;
-        Ok((report, Some(STANDARD.encode(trow_scan::compress(&sbom)))))
+        let job = self.trivy.dir().new_job()?;
+        let pulled = pull(&registry, image, &job).await?;
+        let NewScan { sbom, analysis, report, has_unidentified_jars } = self.trivy.scan(&job, pulled).await?;
+        Ok(Submission {
+            report: Some(report),
+            sbom: Some(STANDARD.encode(trow_scan::compress(&sbom))),
+            analysis: Some(STANDARD.encode(analysis)),
+            incomplete_java_database: self.state(None).java_database.filter(|_| has_unidentified_jars),
+            ..empty
+        })
+    }
+
+    async fn rescan(&self, registry: &Registry, image: &QueuedImage) -> Result<Report, ScanFailure> {
+        let (job, client) = (self.trivy.dir().new_job()?, registry.admin());
+        if image.has_analysis {
+            let analysis =
+                with_retries(async || download(client, GetScanAnalysis { digest: image.digest }).await)
+                    .await?;
+            return Ok(self.trivy.rescan(&job, analysis).await?);
+        }
+        let request =
+            GetScanSbom { name: format!("{}@{}", image.repo, image.digest), host: None, platform: None };
+        let sbom = with_retries(async || download_sbom(client, request.clone()).await).await?;
+        Ok(self.trivy.find_vulnerabilities(&job, &sbom).await?)
     }
 }
 
-/// Writes an image as an OCI layout, and returns the files of its layers.
-async fn download(
+/// Writes an image as an OCI layout in the directory `job`.
+async fn pull(
     registry: &Registry,
     QueuedImage { repo, digest, .. }: &QueuedImage,
-    into: &Path,
-) -> Result<Vec<PathBuf>, ScanFailure> {
+    job: &Path,
+) -> Result<PulledImage, ScanFailure> {
+    let layout = digest.to_string().replace(':', "-");
+    let into = &job.join(&layout);
     let fetched = registry.manifest(repo, &Reference::Digest(*digest)).await?;
     let Fetched { manifest, bytes, .. } =
         fetched.ok_or(Failure::Failed("the manifest was not found".to_owned()))?;
@@ -263,7 +297,13 @@ async fn download(
         Ok::<_, Failure>(download.writer.finish(&[Entry::new(repo, None, &manifest)], BlobList::default())?)
     };
     write.await?;
-    Ok(layers(&bytes).iter().map(|layer| into.join(file_name(&layer.blob.digest))).collect())
+    let (Blobs { config, layers }, file) =
+        (Blobs::of(&bytes), |it: &Layer| into.join(file_name(&it.blob.digest)));
+    Ok(PulledImage {
+        config: config.as_ref().map(file).unwrap_or_default(),
+        layers: layers.iter().map(file).collect(),
+        layout,
+    })
 }
 
 impl ScanFailure {

@@ -26,7 +26,7 @@ pub(crate) fn request(visit: &PageRequest, name: String) -> Result<GetImageScan,
 pub(super) async fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
     let name = visit.field("name").ok_or_else(|| Failure::bad_request("`name` is missing".to_owned()))?;
     if visit.is_post() {
-        visit.call(RequestScan { name: name.to_owned(), host: None }).await?;
+        visit.call(RequestScan { name: name.to_owned(), ..RequestScan::default() }).await?;
         return Ok(Reply::SeeOther(visit.link("vulnerabilities/image", &[("name", name)])));
     }
     let request = request(visit, name.to_owned())?;

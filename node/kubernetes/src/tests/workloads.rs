@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use serde_json::{Value, json};
+use trow_api_oci::workloads::{ImageUse, Users};
 use trow_api_policy::retention::plan::{Clock, plan};
 use trow_api_policy::retention::{RetentionPolicy, running};
 use trow_api_spec::manifest::parse::parse;
@@ -84,4 +85,37 @@ async fn a_pod_protects_its_tag_and_every_index_with_its_platform_manifest() {
     assert_eq!(due.iter().map(|due| due.reference.to_string()).collect::<Vec<_>>(), ["unused"]);
     let users = running::workloads(&view, &app(), &builds[2].parse().unwrap()).unwrap();
     assert!(users.iter().any(|one| one.users == ["Pod shop/build-2"]), "{users:?}");
+}
+
+#[tokio::test]
+async fn the_listing_has_every_container_and_tells_running_workloads_from_idle_ones() {
+    let (api, dir) = (FakeApi::start().await, tempfile::tempdir().unwrap());
+    let (metadata, config) = (metadata(dir.path()).await, Digest::sha256(b"config"));
+    let spec = json!({ "containers": [{ "name": "app", "image": "Not A Name" }, { "name": "proxy", "image": "auto" }] });
+    for (name, phase) in [("web", "Running"), ("done", "Succeeded")] {
+        let status = json!({ "phase": phase, "containerStatuses": [{ "name": "app", "imageID": config }] });
+        let pod =
+            json!({ "metadata": { "namespace": "shop", "name": name }, "spec": spec, "status": status });
+        api.put(&format!("/api/v1/pods/{name}"), pod);
+    }
+    for replicas in 0..2 {
+        let name = format!("with-{replicas}");
+        let spec = json!({ "replicas": replicas, "template": { "spec": spec } });
+        let set = json!({ "metadata": { "namespace": "shop", "name": name }, "spec": spec });
+        api.put(&format!("/apis/apps/v1/replicasets/{name}"), set);
+    }
+    let watch = WorkloadWatch::new(Kubernetes::of_fake(&api, 0));
+    tokio::select! {
+        () = watch.run(&metadata) => unreachable!("it never returns"),
+        () = eventually("the workloads are listed", async || watch.listing().is_some()) => {}
+    }
+    let describe =
+        |(image, users): (ImageUse, Users)| (image.reported, format!("{:?} {:?}", users.running, users.idle));
+    assert_eq!(
+        Vec::from_iter(watch.listing().unwrap().into_iter().map(describe)),
+        [
+            (None, r#"{"ReplicaSet shop/with-1"} {"ReplicaSet shop/with-0"}"#.to_owned()),
+            (Some(config), r#"{"Pod shop/web"} {"Pod shop/done"}"#.to_owned()),
+        ]
+    );
 }

@@ -21,6 +21,10 @@ const PLACEHOLDER: &str = "auto";
 /// A container or an image volume.
 pub(super) struct Container {
     pub image: Option<ImageName>,
+    /// The reference as written. Empty for a placeholder.
+    pub written: String,
+    /// The digest that the runtime reports, which is that of the config if it knows no manifest.
+    pub reported: Option<Digest>,
     /// The manifest digest that the runtime reports.
     pub runs: Option<Digest>,
     /// Whether it reports that digest under another repository, from which the Kubernetes node has the same image.
@@ -54,8 +58,12 @@ pub(super) fn extract(object: &Value) -> Vec<Container> {
         for (containers, states) in CONTAINERS {
             for container in items(&spec[containers]) {
                 let state = items(&object["status"][states]).find(|state| state["name"] == container["name"]);
+                let id = state.and_then(|state| state["imageID"].as_str());
+                let reported = id.and_then(|id| id.rsplit(['@', '/']).next()?.parse().ok());
                 // An image ID without a repository is a config digest, not a manifest digest.
-                let id = state.and_then(|state| state["imageID"].as_str()?.rsplit_once('@'));
+                let id = id.and_then(|id| id.rsplit_once('@'));
+                let written =
+                    container["image"].as_str().filter(|it| *it != PLACEHOLDER || reported.is_some());
                 let (image, runs) =
                     (parse(&container["image"]), id.and_then(|(_, digest)| digest.parse().ok()));
                 let runs_elsewhere =
@@ -63,12 +71,15 @@ pub(super) fn extract(object: &Value) -> Vec<Container> {
                 let may_pull = containers != "ephemeralContainers"
                     && container["imagePullPolicy"] != "Never"
                     && container["image"] != PLACEHOLDER;
-                found.push(Container { image, runs, runs_elsewhere, may_pull });
+                let written = written.unwrap_or_default().to_owned();
+                found.push(Container { image, written, reported, runs, runs_elsewhere, may_pull });
             }
         }
         for image in items(&spec["volumes"]).filter_map(|volume| volume.get("image")) {
             found.push(Container {
                 image: parse(&image["reference"]),
+                written: image["reference"].as_str().unwrap_or_default().to_owned(),
+                reported: None,
                 runs: None,
                 runs_elsewhere: false,
                 may_pull: image["pullPolicy"] != "Never",

@@ -6,13 +6,14 @@ use kube::api::DynamicObject;
 
 use super::images::items;
 
-/// The annotation that numbers the ReplicaSets of a Deployment.
+/// The annotation that numbers the ReplicaSets of a Deployment, and those of an Argo Rollout.
 const REVISION: &str = "deployment.kubernetes.io/revision";
+const ROLLOUT_REVISION: &str = "rollout.argoproj.io/revision";
 
 /// The state of a workload.
 pub(super) struct Lifecycle {
     is_finished: bool,
-    has_replicas: bool,
+    replicas: Option<u64>,
     /// The UID of the object whose template this is a revision of, and the revision's number.
     revision: Option<(String, u64)>,
 }
@@ -26,24 +27,24 @@ impl Lifecycle {
         let is_finished = matches!(data["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
             || items(&data["status"]["conditions"]).any(has_ended);
         let annotated = || {
-            metadata
-                .annotations
-                .as_ref()?
-                .get(REVISION)?
-                .parse()
-                .ok()
-                .filter(|_| data["spec"]["template"].is_object())
+            let all = metadata.annotations.as_ref().filter(|_| data["spec"]["template"].is_object())?;
+            all.get(REVISION).or(all.get(ROLLOUT_REVISION))?.parse().ok()
         };
         let owner = metadata.owner_references.iter().flatten().find(|owner| owner.controller == Some(true));
         let revision = owner.map(|owner| owner.uid.clone()).zip(data["revision"].as_u64().or_else(annotated));
-        Lifecycle { is_finished, has_replicas: data["spec"]["replicas"].as_u64() > Some(0), revision }
+        Lifecycle { is_finished, replicas: data["spec"]["replicas"].as_u64(), revision }
     }
 
-    /// Returns whether the workload runs or will run. `newest` is the result of [`newest_revisions`].
+    /// Returns whether the workload runs or may run. `newest` is the result of [`newest_revisions`].
     pub(super) fn may_start(&self, newest: &HashMap<&str, u64>) -> bool {
         let is_current =
             self.revision.as_ref().is_none_or(|(owner, number)| newest.get(&**owner) == Some(number));
-        !self.is_finished && (self.has_replicas || is_current)
+        !self.is_finished && (self.replicas > Some(0) || is_current)
+    }
+
+    /// Like [`Lifecycle::may_start`], but excludes a ReplicaSet without replicas that is no owner's current revision.
+    pub(super) fn will_start(&self, newest: &HashMap<&str, u64>) -> bool {
+        self.may_start(newest) && (self.replicas != Some(0) || self.revision.is_some())
     }
 }
 

@@ -44,7 +44,7 @@ impl DatabaseKind {
     }
 
     /// Returns the directory in Trivy's cache, and the name of the database in it.
-    fn location(self) -> (&'static str, &'static str) {
+    pub(super) fn location(self) -> (&'static str, &'static str) {
         match self {
             DatabaseKind::Vulnerabilities => ("db", "trivy.db"),
             DatabaseKind::Java => ("java-db", "trivy-java.db"),
@@ -55,7 +55,8 @@ impl DatabaseKind {
 impl Trivy {
     /// Returns the date of the database in use, and the digest of its manifest.
     pub fn database(&self, kind: DatabaseKind) -> Option<(u64, Digest)> {
-        let dir = self.dir.cache().join(kind.location().0);
+        let (name, file) = kind.location();
+        let dir = Some(self.dir.cache().join(name)).filter(|dir| dir.join(file).is_file())?;
         date(&dir).zip(fs::read_to_string(dir.join(ORIGIN)).ok()?.parse().ok())
     }
 

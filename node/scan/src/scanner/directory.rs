@@ -1,19 +1,11 @@
 //! The worker's directory.
 
-use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use trow_raft_types::Digest;
-
 use super::ScannerError;
-
-/// The number of unfinished scans after which an image counts as the cause.
-const DEATHS_MAX: u32 = 2;
-/// The file that counts the unfinished scans of each image.
-const UNFINISHED: &str = "unfinished.json";
 
 /// A directory that only this process uses.
 pub struct WorkDir {
@@ -56,41 +48,6 @@ impl WorkDir {
             .map_err(ScannerError::local("empty the worker's directory"))?;
         Ok(job)
     }
-
-    /// Notes that a scan begins. Returns false if the worker has died too often while it scanned this image.
-    ///
-    /// # Errors
-    /// Fails on an I/O error.
-    pub fn begin(&self, image: Digest) -> Result<bool, ScannerError> {
-        let mut all = self.unfinished();
-        let started = all.entry(image).or_default();
-        *started += 1;
-        let is_allowed = *started <= DEATHS_MAX;
-        self.save(&all).map(|()| is_allowed)
-    }
-
-    /// Notes that a scan has ended, or was stopped on purpose.
-    ///
-    /// # Errors
-    /// Fails on an I/O error.
-    pub fn end(&self, image: Digest) -> Result<(), ScannerError> {
-        let mut all = self.unfinished();
-        all.remove(&image);
-        self.new_job().and_then(|_| self.save(&all))
-    }
-
-    fn unfinished(&self) -> BTreeMap<Digest, u32> {
-        fs::read(self.root.join(UNFINISHED))
-            .ok()
-            .and_then(|json| serde_json::from_slice(&json).ok())
-            .unwrap_or_default()
-    }
-
-    fn save(&self, unfinished: &BTreeMap<Digest, u32>) -> Result<(), ScannerError> {
-        let json = serde_json::to_vec(unfinished).expect("digests serialize to JSON");
-        fs::write(self.root.join(UNFINISHED), json)
-            .map_err(ScannerError::local("write to the worker's directory"))
-    }
 }
 
 pub(super) fn remove_dir(dir: &Path) -> io::Result<()> {
@@ -101,16 +58,6 @@ pub(super) fn remove_dir(dir: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_image_is_given_up_after_two_deaths_and_may_then_be_retried() {
-        let (parent, image) = (tempfile::tempdir().unwrap(), Digest::sha256(b"a"));
-        let dir = WorkDir::open(parent.path()).unwrap();
-        assert_eq!([(); 3].map(|()| dir.begin(image).unwrap()), [true, true, false]);
-        assert!(dir.begin(Digest::sha256(b"b")).unwrap());
-        dir.end(image).unwrap();
-        assert!(dir.begin(image).unwrap());
-    }
 
     #[test]
     fn two_workers_cannot_share_a_directory() {

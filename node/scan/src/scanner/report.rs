@@ -2,6 +2,7 @@
 //!
 //! Trivy also succeeds when it understands nothing, so the gaps are derived here from what its report lacks.
 
+use std::collections::HashMap;
 use std::io::Read;
 
 use serde::Deserialize;
@@ -13,6 +14,8 @@ use super::{ScannerError, parse_time};
 const SCHEMA_VERSION: u64 = 2;
 /// The kinds of packages that Trivy lists, but for which it has no advisories.
 const UNMATCHED_TYPES: [&str; 2] = ["conda-pkg", "conda-environment"];
+/// The same for operating systems.
+const UNMATCHED_FAMILIES: [&str; 2] = ["bottlerocket", "coreos"];
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -53,6 +56,7 @@ struct Target {
 #[serde(rename_all = "PascalCase", default)]
 struct TrivyPackage {
     name: String,
+    src_name: String,
     version: String,
     release: String,
     epoch: u64,
@@ -98,31 +102,43 @@ pub(super) fn convert(json: impl Read) -> Result<Report, ScannerError> {
         has_os_packages |= is_os && !packages.is_empty();
         report.gaps.extend(UNMATCHED_TYPES.contains(&&*r#type).then_some(Gap::UnsupportedPackages));
         let path = |own: String| if own.is_empty() && !is_os { target.clone() } else { own };
+        let source =
+            |it: &TrivyPackage| if it.src_name == it.name { String::new() } else { it.src_name.clone() };
+        let sources: HashMap<_, _> =
+            packages.iter().map(|it| ((it.name.clone(), it.full_version()), source(it))).collect();
         report.packages.extend(packages.into_iter().map(|it| Package {
             version: it.full_version(),
+            source: source(&it),
             name: it.name,
             path: path(it.file_path),
             purl: it.identifier.purl,
         }));
-        report.findings.extend(vulnerabilities.into_iter().flatten().map(|it| Finding {
-            id: it.id,
-            package: Package {
-                name: it.pkg_name,
-                version: it.installed_version,
-                path: path(it.pkg_path),
-                purl: it.pkg_identifier.purl,
-            },
-            severity: it.severity.parse().unwrap_or_default(),
-            fixed_in: it.fixed_version,
-            title: it.title,
-            published: it.published_date.as_deref().and_then(parse_time).map(|millis| millis / 1000),
-            aliases: it.aliases.unwrap_or_default(),
+        report.findings.extend(vulnerabilities.into_iter().flatten().map(|it| {
+            Finding {
+                id: it.id,
+                package: Package {
+                    source: sources
+                        .get(&(it.pkg_name.clone(), it.installed_version.clone()))
+                        .cloned()
+                        .unwrap_or_default(),
+                    name: it.pkg_name,
+                    version: it.installed_version,
+                    path: path(it.pkg_path),
+                    purl: it.pkg_identifier.purl,
+                },
+                severity: it.severity.parse().unwrap_or_default(),
+                fixed_in: it.fixed_version,
+                title: it.title,
+                published: it.published_date.as_deref().and_then(parse_time).map(|millis| millis / 1000),
+                aliases: it.aliases.unwrap_or_default(),
+            }
         }));
     }
     if let Some(os) = metadata.and_then(|metadata| metadata.os) {
         // Debian testing and derivatives such as Kali have no release number, and then no advisory matches.
         let is_unnumbered = os.family == "debian" && !os.release.starts_with(|c: char| c.is_ascii_digit());
-        report.gaps.extend((!has_os_packages || is_unnumbered).then_some(Gap::UnknownOs));
+        let has_no_advisories = is_unnumbered || UNMATCHED_FAMILIES.contains(&&*os.family);
+        report.gaps.extend((!has_os_packages || has_no_advisories).then_some(Gap::UnknownOs));
         report.gaps.extend(os.is_end_of_life.then_some(Gap::EndOfLife));
     }
     report.normalize().map_err(ScannerError::Input)?;
@@ -169,6 +185,7 @@ mod tests {
                 vec![Gap::UnknownOs],
             ),
             (Value::Null, Value::Null, vec![Gap::NoPackages]),
+            (json!({ "Family": "coreos" }), target("os-pkgs", "coreos"), vec![Gap::UnknownOs]),
             (debian.clone(), target("lang-pkgs", "jar"), vec![Gap::UnknownOs]),
             (debian, json!([{ "Class": "os-pkgs" }]), vec![Gap::NoPackages, Gap::UnknownOs]),
             (json!({ "EOSL": true }), target("os-pkgs", "debian"), vec![Gap::EndOfLife]),
@@ -184,7 +201,7 @@ mod tests {
             Value::Null,
             json!([{
                 "Target": "usr/bin/app", "Class": "lang-pkgs",
-                "Packages": [{ "Name": "a", "Epoch": 1, "Version": "2", "Release": "3" }],
+                "Packages": [{ "Name": "a", "SrcName": "b", "Epoch": 1, "Version": "2", "Release": "3" }],
                 "Vulnerabilities": [{
                     "VulnerabilityID": "CVE-1", "VendorIDs": ["GHSA-x"], "PkgName": "a", "InstalledVersion": "1:2-3",
                     "Severity": "HIGH", "PublishedDate": "1970-01-01T01:01:40.5+01:00",
@@ -192,7 +209,7 @@ mod tests {
             }]),
         );
         let finding = &report.findings[0];
-        assert_eq!(finding.package, report.packages[0]);
+        assert_eq!((&finding.package, &*finding.package.source), (&report.packages[0], "b"));
         assert_eq!((&*finding.package.path, finding.severity), ("usr/bin/app", Severity::High));
         assert_eq!((finding.published, &finding.fixed_in), (Some(100), &None));
         assert!(finding.has_id("ghsa-X"));

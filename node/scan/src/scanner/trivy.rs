@@ -9,21 +9,25 @@ use std::time::Duration;
 use serde::Deserialize;
 use tokio::process::Command;
 use tokio::time::timeout;
-use trow_api_admin::types::scan::worker::DOCUMENT_MAX;
 use trow_api_policy::vulnerability::Report;
 use trow_raft_consensus::blocking;
 
-use super::{ScannerError, WorkDir, report, unknown_os};
+use super::{ScannerError, WorkDir, report};
 
 /// The flags of every scan. Without them, Trivy would download databases and report usage.
-const OFFLINE: &str = "--cache-backend memory --offline-scan --skip-db-update --skip-java-db-update \
-                       --skip-version-check --disable-telemetry --timeout 30m --quiet";
+pub(super) const OFFLINE: &str =
+    "--skip-db-update --skip-java-db-update --skip-version-check --disable-telemetry --timeout 30m";
+/// The flags for a report.
+pub(super) const REPORT: &str = "--scanners vuln --format json --list-all-pkgs --quiet";
 /// The time after which a process that ignores its own timeout is killed.
 const TIME_LIMIT: Duration = Duration::from_secs(31 * 60);
 /// The maximum size of Trivy's own report in bytes. It repeats a long description for each finding.
-const OUTPUT_MAX: u64 = 512 << 20;
-/// The number of bytes at the end of Trivy's log that an error quotes.
-const LOG_TAIL: u64 = 600;
+pub(super) const OUTPUT_MAX: u64 = 512 << 20;
+/// The number of bytes at the end of Trivy's log that are searched for its error, and that an error quotes.
+const LOG_TAIL: u64 = 32 << 10;
+const QUOTE_MAX: usize = 600;
+/// The file in a job's directory with the log of the last run.
+pub(super) const LOG: &str = "log";
 
 /// An installed Trivy.
 pub struct Trivy {
@@ -66,25 +70,7 @@ impl Trivy {
         &self.dir
     }
 
-    /// Returns the CycloneDX SBOM of the OCI layout named `layout` in the directory `job`, whose layers are
-    /// the files `layers`.
-    ///
-    /// # Errors
-    /// Fails if Trivy cannot read the image, or if the SBOM is too large.
-    pub async fn create_sbom(
-        &self,
-        job: &Path,
-        layout: &str,
-        layers: Vec<PathBuf>,
-    ) -> Result<Vec<u8>, ScannerError> {
-        let arguments = format!("image --input {layout} --format cyclonedx {OFFLINE}");
-        let (mut output, mut sbom) =
-            (self.run(job, &self.dir.cache(), &arguments, DOCUMENT_MAX as u64).await?, Vec::new());
-        output.read_to_end(&mut sbom).map_err(ScannerError::local("read the SBOM"))?;
-        blocking(move || unknown_os::mark(sbom, &layers)).await.map_err(unexpected)
-    }
-
-    /// Matches an SBOM against the database in use.
+    /// Matches an SBOM against the database in use. This can miss findings, so it is only for results without a usable analysis.
     ///
     /// # Errors
     /// Fails if Trivy cannot read the SBOM, or if the report is too large.
@@ -99,13 +85,13 @@ impl Trivy {
         sbom: &[u8],
     ) -> Result<Report, ScannerError> {
         fs::write(job.join("sbom.json"), sbom).map_err(ScannerError::local("write the SBOM"))?;
-        let arguments = format!("sbom sbom.json --scanners vuln --format json --list-all-pkgs {OFFLINE}");
+        let arguments = format!("sbom sbom.json --cache-backend memory --offline-scan {REPORT} {OFFLINE}");
         let output = self.run(job, cache, &arguments, OUTPUT_MAX).await?;
         blocking(move || report::convert(BufReader::new(output))).await
     }
 
     /// Runs Trivy in `job`, where it finds no configuration, and returns its output. Dropping the future kills it.
-    async fn run(
+    pub(super) async fn run(
         &self,
         job: &Path,
         cache: &Path,
@@ -113,7 +99,7 @@ impl Trivy {
         output_max: u64,
     ) -> Result<File, ScannerError> {
         let failed = ScannerError::local("run Trivy");
-        let (output, log) = (job.join("output"), job.join("log"));
+        let (output, log) = (job.join("output"), job.join(LOG));
         let mut command = Command::new(&self.program);
         command.args(arguments.split_whitespace()).arg("--cache-dir").arg(cache);
         command
@@ -139,12 +125,17 @@ impl Trivy {
     }
 }
 
-/// Returns the end of a log on one line.
+/// Returns the error at the end of a log on one line.
 fn tail(log: &Path) -> std::io::Result<String> {
     let (mut file, mut end) = (File::open(log)?, Vec::new());
     file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(LOG_TAIL)))?;
     file.take(LOG_TAIL).read_to_end(&mut end)?;
-    Ok(String::from_utf8_lossy(&end).split_whitespace().collect::<Vec<_>>().join(" "))
+    let end = String::from_utf8_lossy(&end);
+    // With `--debug`, each cause is followed by its place in Trivy's source.
+    let lines = end[end.rfind("FATAL").unwrap_or(0)..].lines().filter(|line| !line.starts_with("    "));
+    let words = lines.filter(|line| !line.contains("\tDEBUG\t")).flat_map(str::split_whitespace);
+    let text = words.filter(|word| *word != "-").collect::<Vec<_>>().join(" ");
+    Ok(text[text.ceil_char_boundary(text.len().saturating_sub(QUOTE_MAX))..].to_owned())
 }
 
 pub(super) fn unexpected(why: impl std::fmt::Display) -> ScannerError {

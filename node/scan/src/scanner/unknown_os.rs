@@ -1,12 +1,13 @@
 //! Tells an image without an operating system from one whose operating system Trivy does not know.
 //!
-//! Trivy names none in both cases. For the latter, the SBOM gets an unknown one, so that every rescan has the gap.
+//! Trivy names none in both cases. For the latter, the SBOM gets an unknown one, and the report gets a gap.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use flate2::bufread::MultiGzDecoder;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 /// An image that has one of these has more than an application's own files.
@@ -15,25 +16,37 @@ const OS_PATHS: [&str; 5] = ["etc/os-release", "usr/lib/os-release", "bin/sh", "
 const LAYER_MAX: u64 = 32 << 30;
 const OS_TYPE: &str = "operating-system";
 
-/// Adds an unknown operating system to an SBOM without one, unless the layers certainly have none. Blocks.
-pub(super) fn mark(sbom: Vec<u8>, layers: &[PathBuf]) -> serde_json::Result<Vec<u8>> {
-    let mut document: serde_json::Map<String, Value> = serde_json::from_slice(&sbom)?;
+/// Returns the SBOM with an unknown operating system, unless it has one or the image certainly has none. Blocks.
+pub(super) fn mark(sbom: &[u8], config: &Path, layers: &[PathBuf]) -> serde_json::Result<Option<Vec<u8>>> {
+    let mut document: serde_json::Map<String, Value> = serde_json::from_slice(sbom)?;
     let Some(components) = document.get_mut("components").and_then(Value::as_array_mut) else {
-        return Ok(sbom);
+        return Ok(None);
     };
     if components.iter().any(|it| it["type"] == OS_TYPE)
-        || !layers.iter().any(|it| has_os(it).unwrap_or(true))
+        || is_for_linux(config) && !layers.iter().any(|it| has_os(it).unwrap_or(true))
     {
-        return Ok(sbom);
+        return Ok(None);
     }
     components.push(json!({ "bom-ref": "unknown-os", "type": OS_TYPE, "name": "unknown" }));
-    serde_json::to_vec_pretty(&document)
+    serde_json::to_vec_pretty(&document).map(Some)
+}
+
+fn is_for_linux(config: &Path) -> bool {
+    #[derive(Deserialize)]
+    struct Config {
+        os: Option<String>,
+    }
+    let config = File::open(config).ok().and_then(|file| serde_json::from_reader(BufReader::new(file)).ok());
+    config.is_some_and(|Config { os }| os.is_none_or(|os| os.is_empty() || os.eq_ignore_ascii_case("linux")))
 }
 
 fn has_os(layer: &Path) -> io::Result<bool> {
     let mut file = BufReader::new(File::open(layer)?);
-    let is_gzip = file.fill_buf()?.starts_with(&[0x1f, 0x8b]);
-    let tar: Box<dyn Read> = if is_gzip { Box::new(MultiGzDecoder::new(file)) } else { Box::new(file) };
+    let tar: Box<dyn Read> = match file.fill_buf()? {
+        [0x1f, 0x8b, ..] => Box::new(MultiGzDecoder::new(file)),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(zstd::Decoder::with_buffer(file)?),
+        _ => Box::new(file),
+    };
     let mut archive = tar::Archive::new(tar.take(LAYER_MAX));
     for entry in archive.entries()? {
         let path = entry?.path()?.into_owned();
@@ -57,18 +70,23 @@ mod tests {
     }
 
     #[test]
-    fn only_layers_that_certainly_have_no_os_stay_unmarked() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        for (bytes, expected) in [
-            (layer("app/bin/sh"), false),
-            (crate::compress(&layer("app")), false),
-            (layer("./etc/os-release"), true),
-            (crate::compress(&layer("nix/store/a")), true),
-            (vec![7; 2000], true),
+    fn only_linux_images_that_certainly_have_no_os_stay_unmarked() {
+        let [file, config] = [(); 2].map(|()| tempfile::NamedTempFile::new().unwrap());
+        let zstd = |path| zstd::encode_all(&layer(path)[..], 1).unwrap();
+        for (os, bytes, expected) in [
+            ("linux", layer("app/bin/sh"), false),
+            ("linux", crate::compress(&layer("app")), false),
+            ("linux", zstd("app"), false),
+            ("linux", layer("./etc/os-release"), true),
+            ("linux", crate::compress(&layer("nix/store/a")), true),
+            ("linux", zstd("bin/sh"), true),
+            ("linux", vec![7; 2000], true),
+            ("windows", layer("Files/app"), true),
         ] {
             std::fs::write(&file, bytes).unwrap();
-            let sbom = mark(br#"{"components": []}"#.to_vec(), &[file.path().to_owned()]).unwrap();
-            assert_eq!(String::from_utf8(sbom).unwrap().contains(OS_TYPE), expected);
+            std::fs::write(&config, json!({ "os": os }).to_string()).unwrap();
+            let sbom = mark(br#"{"components": []}"#, config.path(), &[file.path().to_owned()]).unwrap();
+            assert_eq!(sbom.is_some_and(|sbom| String::from_utf8(sbom).unwrap().contains(OS_TYPE)), expected);
         }
     }
 }

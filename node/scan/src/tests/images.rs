@@ -76,3 +76,21 @@ async fn an_index_without_its_configured_platform_is_not_clean() {
     let summary = node.image("alice", "a/app:1", false).await.unwrap().summary;
     assert_eq!(summary.to_string(), "unknown (a platform is missing)");
 }
+
+#[tokio::test]
+async fn a_copy_of_a_manifest_gets_the_result_only_after_its_repository_has_delivered_the_blobs() {
+    let node = Node::start().await;
+    let private = node.put("b/secret:1", &image("a")).await;
+    node.scanned(private, &["CVE-1"]).await;
+    node.put("a/sparse:1", &image("a")).await;
+    node.put("f/example.com/copy:1", &image("a")).await;
+    let cached = format!("example.com/copy@{private}");
+    for name in [&*cached, "a/sparse:1"] {
+        assert!(node.image("alice", name, false).await.unwrap().findings.is_empty(), "{name}");
+    }
+    node.commit(Command::DeleteManifest { repo: repo("b/secret"), digest: private }).await;
+    node.commit(Command::DeleteManifest { repo: repo("a/sparse"), digest: private }).await;
+    assert!(node.image("alice", &cached, false).await.unwrap().findings.is_empty());
+    node.scanned(private, &["CVE-1"]).await;
+    assert_eq!(node.image("alice", &cached, false).await.unwrap().findings.len(), 1);
+}

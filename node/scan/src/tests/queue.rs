@@ -1,5 +1,9 @@
 //! What the worker is asked to scan.
 
+use trow_api_admin::endpoints::scan::RequestScan;
+use trow_api_admin::types::scan::worker::ScanInProgress;
+use trow_api_policy::vulnerability::Gap;
+
 use super::*;
 use crate::records::{DAY, ScanResult};
 
@@ -35,22 +39,25 @@ async fn another_scanner_reads_the_layers_again_unless_its_database_is_older() {
 async fn a_tag_is_no_longer_watched_thirty_days_after_its_last_use() {
     let node = Node::start().await;
     let digest = node.put("a/app:1", &image("a")).await;
-    let is_watched = |days: u64| {
-        let inventory =
-            Inventory::read_at(&node.metadata.local(), &node.scans.parts.settings, clock::now() + days * DAY);
-        inventory.unwrap().images[0].is_watched
-    };
+    let is_watched = |days: u64| node.inventory_at(clock::now() + days * DAY).images[0].is_watched;
     assert!(is_watched(29) && !is_watched(31));
     node.commit(Command::NotePulls { digests: vec![digest], all: false }).await;
     assert!(is_watched(31));
 }
 
 #[tokio::test]
-async fn a_failure_keeps_the_earlier_result_and_is_retried_after_a_day_or_on_request() {
+async fn a_failure_keeps_the_earlier_result_and_is_retried_after_a_day_with_a_new_database_or_on_request() {
     let node = Node::start().await;
     let digest = node.put("a/app:1", &image("a")).await;
     node.scanned(digest, &["CVE-1"]).await;
-    node.failed(digest, "a/app").await;
+    let failure = Submission {
+        database: node.database + 1,
+        report: None,
+        error: Some("broken".into()),
+        ..node.submission(&[])
+    };
+    node.scans.submit("worker", digest, failure).await.unwrap();
+    assert_eq!(node.queue_for("1", node.database + 2).await, [(digest, true)]);
     assert_eq!(node.queue_for("1", node.database + 1).await, []);
     let mut result = ScanResult::of(&node.metadata.local(), &digest).unwrap();
     assert!(result.is_backing_off(clock::now() + DAY / 2) && !result.is_backing_off(clock::now() + DAY));
@@ -110,4 +117,98 @@ async fn a_request_lasts_only_as_long_as_its_image() {
     assert_eq!(node.queue().await, []);
     node.image("alice", &format!("a/second@{digest}"), true).await.unwrap();
     assert_eq!(node.queue().await, [digest]);
+}
+
+#[tokio::test]
+async fn an_image_that_stops_the_worker_goes_last_and_then_fails() {
+    let node = Node::start().await;
+    let [small, large] = [node.put("a/app:1", &image("a")).await, node.put("a/app:2", &image("b")).await];
+    node.image("alice", "a/app:2", true).await.unwrap();
+    let restart = async || {
+        let (state, scanning) =
+            (node.worker(node.database), ScanInProgress { repo: repo("a/app"), digest: large });
+        assert_eq!(
+            node.poll(Poll { state: state.clone(), scanning: Some(scanning), is_first: false }).await,
+            []
+        );
+        node.poll(Poll { state, scanning: None, is_first: true }).await
+    };
+    assert_eq!(node.queue().await, [large, small]);
+    assert_eq!(restart().await, [(small, false), (large, false)]);
+    assert!(!node.image("alice", "a/app:2", false).await.unwrap().summary.has_failed);
+    assert_eq!(restart().await, [(small, false)]);
+    let status = node.fresh().await.status(permissions("root")).await.unwrap();
+    assert!(status.failures[0].why.contains("stopped 2 times"), "{status:?}");
+}
+
+#[tokio::test]
+async fn a_result_without_an_analysis_is_rescanned_first_even_if_its_layers_are_unreadable() {
+    let node = Node::start().await;
+    let [watched, unwatched] = [node.put("a/app:1", &image("a")).await, node.put("a/app", &image("b")).await];
+    for digest in [watched, unwatched] {
+        node.scans
+            .submit("worker", digest, Submission { analysis: None, ..node.submission(&[]) })
+            .await
+            .unwrap();
+    }
+    let earlier_worker = WorkerState { java_database: None, ..node.worker(node.database) };
+    assert_eq!(node.poll(Poll { state: earlier_worker, ..Poll::default() }).await, []);
+    assert_eq!(node.queue_for("1", node.database).await, [(watched, false), (unwatched, false)]);
+
+    node.scanned(unwatched, &[]).await;
+    let failure =
+        Submission { report: None, error: Some("gone".into()), is_temporary: true, ..node.submission(&[]) };
+    for _ in 0..8 {
+        node.scans.submit("worker", watched, failure.clone()).await.unwrap();
+    }
+    assert_eq!(node.queue().await, []);
+    assert_eq!(node.queue_for("1", node.database + 1).await, [(watched, true)]);
+}
+
+#[tokio::test]
+async fn unidentified_jars_are_a_gap_until_a_newer_index_was_tried_and_are_tried_once_more_after_a_week() {
+    let node = Node::start().await;
+    let digest = node.put("a/app:1", &image("a")).await;
+    let (now, mut is_due, mut has_gap) = (clock::now(), Vec::new(), Vec::new());
+    for index in [now - DAY, now - DAY, now - 1000, now + DAY, now + 2 * DAY, now + 8 * DAY, now + 20 * DAY] {
+        let worker = WorkerState { java_database: Some(index), ..node.worker(node.database) };
+        is_due.push(ScanResult::of(&node.metadata.local(), &digest).unwrap().work(&worker).is_some());
+        if is_due.last() == Some(&true) {
+            let submission = Submission { incomplete_java_database: Some(index), ..node.submission(&[]) };
+            node.scans.submit("worker", digest, submission).await.unwrap();
+        }
+        node.scans.submit("worker", digest, Submission { sbom: None, ..node.submission(&[]) }).await.unwrap();
+        has_gap.push(
+            node.image("alice", "a/app:1", false).await.unwrap().summary.gaps == [Gap::UnidentifiedJars],
+        );
+    }
+    assert_eq!(is_due, [true, false, true, true, false, true, false]);
+    assert_eq!(has_gap, [true, true, true, false, false, false, false]);
+}
+
+#[tokio::test]
+async fn a_request_for_a_new_sbom_outlasts_a_rescan() {
+    let node = Node::start().await;
+    let digest = node.put("a/app:1", &image("a")).await;
+    node.scanned(digest, &[]).await;
+    let request = RequestScan { name: "a/app:1".to_owned(), host: None, recreate: true };
+    assert!(node.scans.request_scan(&permissions("alice"), request).await.unwrap().platforms[0].needs_sbom);
+    node.scans.submit("worker", digest, Submission { sbom: None, ..node.submission(&[]) }).await.unwrap();
+    assert_eq!(node.queue_for("1", node.database).await, [(digest, false)]);
+    node.scanned(digest, &[]).await;
+    assert_eq!(node.queue().await, []);
+}
+
+#[tokio::test]
+async fn a_cached_image_is_watched_only_once_it_was_pulled_or_runs() {
+    let node = Node::start().await;
+    let pulled = node.put("f/example.com/app:1", &image("a")).await;
+    let running = node.put("f/example.com/app:2", &image("b")).await;
+    node.put("f/example.com/app:3", &image("looked up")).await;
+    assert_eq!(node.queue().await, []);
+    let record =
+        crate::pulled::Pulled::add(&node.metadata.local(), &repo("f/example.com/app"), &pulled).unwrap();
+    node.commit(Command::ChangeRecords { changes: Vec::from_iter(record), audit: None }).await;
+    node.run(running, "Pod shop/web").await;
+    assert_eq!(node.queue().await, [running, pulled]);
 }

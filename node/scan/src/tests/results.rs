@@ -55,10 +55,17 @@ async fn only_a_new_serious_finding_in_a_running_image_is_an_event() {
     node.scanned(platform, &["CVE-1"]).await;
     let earlier = ScanResult::of(&node.metadata.local(), &platform).unwrap().scan.unwrap();
     let event = async |report| {
-        node.scans.event(&repo("a/app"), platform, &earlier, &report).await.unwrap().map(|it| it.reason)
+        node.fresh()
+            .await
+            .event(&repo("a/app"), platform, &earlier, &report)
+            .await
+            .unwrap()
+            .map(|it| it.reason)
     };
     assert_eq!(event(report(&["CVE-1", "CVE-2"])).await, None);
 
+    node.run(root, "OldReplicaSet shop/web").await;
+    assert_eq!(event(report(&["CVE-1", "CVE-2"])).await, None);
     node.run(root, "Pod shop/web").await;
     assert_eq!(event(report(&["CVE-1", "CVE-2"])).await.as_deref(), Some("CVE-2"));
     let mut minor = report(&["CVE-1", "CVE-2", "CVE-3"]);
@@ -99,4 +106,23 @@ async fn results_are_neither_a_listed_repository_nor_an_obstacle_to_a_restore() 
     assert!(view.repo_exists(&REPO).unwrap());
     assert_eq!((view.repos(None, 10).unwrap(), view.any_repo_in_use().unwrap()), (vec![], None));
     assert_eq!(view.cached_repos(None, 10).unwrap(), [repo("f/example.com/app")]);
+}
+
+#[tokio::test]
+async fn a_purge_includes_the_current_and_the_replaced_sboms_of_only_that_image() {
+    let node = Node::start().await;
+    let (purged, kept) = (node.put("a/app:1", &image("a")).await, node.put("a/app:2", &image("b")).await);
+    let mut sboms = Vec::new();
+    for (n, digest) in [purged, purged, kept].into_iter().enumerate() {
+        let sbom = compress(n.to_string().as_bytes());
+        sboms.push(Digest::sha256(&sbom));
+        let submission = Submission { sbom: Some(STANDARD.encode(sbom)), ..node.submission(&[]) };
+        node.scans.submit("worker", digest, submission).await.unwrap();
+        cleanup::run_at(&node.metadata, clock::now() + DAY).await.unwrap();
+    }
+    let (artifacts, blobs) = purge_of(&node.metadata.local(), [purged]).unwrap();
+    node.commit(Command::Purge { manifests: Vec::from_iter(artifacts), blobs: Vec::from_iter(blobs) }).await;
+    let exists = |sbom| node.metadata.local().blob(sbom).unwrap().is_some();
+    assert_eq!(Vec::from_iter(sboms.iter().map(exists)), [false, false, true]);
+    assert!(node.image("alice", "a/app:2", false).await.unwrap().summary.is_clean());
 }

@@ -8,7 +8,7 @@ use trow_api_admin::types::scan::search::{AffectedImage, Coverage};
 use super::*;
 use crate::records::ScanResult;
 
-async fn search(node: &Node, user: &str, query: Value) -> (Vec<AffectedImage>, Coverage) {
+pub(super) async fn search(node: &Node, user: &str, query: Value) -> (Vec<AffectedImage>, Coverage) {
     let query: SearchVulnerabilities = serde_json::from_value(query).unwrap();
     let mut lines = node.scans.search(permissions(user), query, InUseTracking::Fresh).await.unwrap();
     let (mut images, mut coverage) = (Vec::new(), Coverage::default());
@@ -20,7 +20,7 @@ async fn search(node: &Node, user: &str, query: Value) -> (Vec<AffectedImage>, C
     (images, coverage)
 }
 
-fn names(images: &[AffectedImage]) -> Vec<String> {
+pub(super) fn names(images: &[AffectedImage]) -> Vec<String> {
     images.iter().map(|image| image.tag.as_ref().map_or("untagged".to_owned(), ToString::to_string)).collect()
 }
 
@@ -53,11 +53,11 @@ async fn a_search_of_running_images_names_the_workloads_and_the_unscanned_images
 #[tokio::test]
 async fn a_search_includes_an_image_that_started_running_after_a_slow_listing() {
     let mut node = Node::start().await;
-    let (digest, settings) = (node.put("a/app:new", &image("a")).await, node.scans.parts.settings.clone());
+    let (digest, parts) = (node.put("a/app:new", &image("a")).await, node.scans.parts.clone());
     node.scans.inventory = CachedCount::new(move |view| {
         // Only a slow listing is throttled.
         std::thread::sleep(Duration::from_millis(300));
-        Inventory::read(view, &settings).map(Arc::new)
+        Inventory::read(view, &parts.settings, &parts.resolver).map(Arc::new)
     });
     assert_eq!(search(&node, "root", json!({ "running": true })).await.1.images, 0);
     node.run(digest, "Pod shop/new").await;
@@ -102,12 +102,23 @@ async fn an_unreadable_report_counts_as_not_scanned() {
 #[tokio::test]
 async fn the_metrics_count_running_images_by_their_worst_finding() {
     let (node, mut registry) = (populated().await, Registry::default());
+    node.add_workload("Pod shop/db", "example.com/db:1", None, &[]).await;
+    node.run(digest(&image("a")), "OldReplicaSet shop/web").await;
     tokio::spawn(node.fresh().await.register(&mut registry));
     let is_counted = async {
         loop {
             let mut page = String::new();
             prometheus_client::encoding::text::encode(&mut page, &registry).unwrap();
-            if ["not_scanned\"} 1", "critical\"} 1", "clean\"} 0"].iter().all(|line| page.contains(line)) {
+            let counts = [
+                ("running", "not_scanned", 2),
+                ("running", "critical", 1),
+                ("running", "clean", 0),
+                ("idle", "critical", 1),
+            ];
+            if counts
+                .iter()
+                .all(|(kind, state, n)| page.contains(&format!("{kind}_images{{state=\"{state}\"}} {n}")))
+            {
                 break;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -128,4 +139,29 @@ async fn untagged_images_and_outdated_results_are_counted_and_named() {
         text.contains(&format!("f/example.com/app@{untagged}.\nIncomplete or outdated: a/app:old.")),
         "{text}"
     );
+}
+
+#[tokio::test]
+async fn a_search_without_matches_says_what_it_rests_on() {
+    let node = Node::start().await;
+    let platform = node.put("a/app", &image("a")).await;
+    node.put("a/app", &image("b")).await;
+    node.put("a/app:1", &index(&[(&image("a"), "linux/amd64"), (&image("b"), "linux/arm64")])).await;
+    node.scans
+        .submit("worker", platform, Submission { analysis: None, ..node.submission(&[]) })
+        .await
+        .unwrap();
+    let date = clock::timestamp(node.database);
+    for (query, expected) in [
+        (json!({ "id": "2099-1" }), format!("The database of {date} may not know CVE-2099-1 yet")),
+        (json!({ "id": "Log4Shell" }), "not as a vulnerability's nickname".to_owned()),
+        (json!({ "package": "xz" }), "contains \"xz\"".to_owned()),
+    ] {
+        let text = search(&node, "root", query).await.1.sentences(false).join("\n");
+        for part in
+            [&*expected, "1 has an old SBOM", "only for linux/amd64, and not for other platforms: a/app:1."]
+        {
+            assert!(text.contains(part), "{text}");
+        }
+    }
 }

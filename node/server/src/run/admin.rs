@@ -85,7 +85,11 @@ pub(super) fn state(
         }),
         cooldowns: Arc::new(content.cooldowns.clone()),
         trust_roots: Arc::new(content.trust_roots.clone()),
-        scanning: Arc::new(Scanning { scans: content.scans.clone(), gc: content.gc }),
+        scanning: Arc::new(Scanning {
+            scans: content.scans.clone(),
+            gc: content.gc,
+            explainer: content.explainer.clone(),
+        }),
         warming: Arc::new(Warming {
             warmer: Warmer::new(with_imports(metadata, &content.blobs, content.cache.without_read_cache()))
                 .with_signatures(content.signatures.clone()),

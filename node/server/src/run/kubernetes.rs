@@ -9,7 +9,6 @@ use tokio::task::JoinSet;
 use trow_admin::policy::GetPolicySource;
 use trow_admin::recovery::restore::AllowBootstrap;
 use trow_admin::status::GetStatefulSet;
-use trow_blobs::gc::in_use::ListWorkloads;
 use trow_cluster::directory::ClusterFiles;
 use trow_kubernetes::{
     ClusterSecret, DisruptionBudget, Enforcement, Kubernetes, NamespaceLabels, Origin, PolicyController,
@@ -101,15 +100,11 @@ pub(super) fn keys_changed(
 }
 
 /// Starts tracking the images in use, if `retention.running` is enabled.
-pub(super) fn workloads(
-    content: &Content,
-    metadata: &Metadata,
-    tasks: &mut JoinSet<()>,
-) -> Option<ListWorkloads> {
-    let watch = content.workloads.clone()?;
-    let (running, metadata) = (watch.clone(), metadata.clone());
-    tasks.spawn(async move { running.run(&metadata).await });
-    Some(Arc::new(move || watch.list()))
+pub(super) fn watch_workloads(content: &Content, metadata: &Metadata, tasks: &mut JoinSet<()>) {
+    if let Some(watch) = content.workloads.clone() {
+        let metadata = metadata.clone();
+        tasks.spawn(async move { watch.run(&metadata).await });
+    }
 }
 
 /// Returns a function that checks whether an `ImagePolicy` object manages the policy.

@@ -3,22 +3,29 @@
 //! The controllers that follow Kubernetes objects start in `kubernetes`, the rechecks of single sign-on users in
 //! `oidc`, and the placement controller is part of `trow_raft_consensus`.
 
+use std::sync::Arc;
+
 use trow_api_admin::types::gc::GcResult;
+use trow_api_oci::records::UpdateError;
+use trow_api_oci::workloads;
 use trow_blobs::gc::in_use::{self, ListWorkloads};
 use trow_blobs::gc::steps::{GcError, StepRunner};
 use trow_blobs::gc::{GcMetrics, IN_USE_INTERVAL, POLL_INTERVAL, Settings, migration, retention, unused};
 use trow_cache::expiry;
-use trow_raft_consensus::{Job, Metadata};
+use trow_kubernetes::WorkloadWatch;
+use trow_raft_consensus::{Job, Metadata, blocking};
 use trow_raft_types::command::RECLAIM_LEVEL;
-use trow_scan::cleanup;
+use trow_scan::{Scans, cleanup};
 
 /// Runs the jobs whenever this node is the leader. Never returns.
 pub(super) async fn run(
     metadata: Metadata,
     settings: Settings,
     meter: GcMetrics,
-    workloads: Option<ListWorkloads>,
+    watch: Option<Arc<WorkloadWatch>>,
+    scans: Scans,
 ) {
+    let workloads = watch.clone().map(|watch| Arc::new(move || watch.list()) as ListWorkloads);
     let steps = &StepRunner::for_system(&metadata);
     let workloads = workloads.as_ref();
     let gc = |name, interval| Job { name, interval, level: RECLAIM_LEVEL };
@@ -32,7 +39,17 @@ pub(super) async fn run(
         metadata.every(gc("collect garbage", settings.interval), || collect_garbage(steps, settings, &meter)),
         metadata.every(expiry::JOB, || expiry::run(&metadata)),
         metadata.every(cleanup::JOB, || cleanup::run(&metadata)),
+        metadata.every(workloads::JOB, || record_workloads(&metadata, watch.clone())),
+        scans.record_cached_images(),
     );
+}
+
+/// The records are left as they are while the list is not current.
+async fn record_workloads(metadata: &Metadata, watch: Option<Arc<WorkloadWatch>>) -> Result<(), UpdateError> {
+    match blocking(move || watch.map(|watch| watch.listing())).await {
+        Some(None) => Ok(()),
+        listing => workloads::update(metadata, listing.flatten()).await,
+    }
 }
 
 async fn collect_garbage(steps: &StepRunner, settings: Settings, meter: &GcMetrics) -> Result<(), GcError> {

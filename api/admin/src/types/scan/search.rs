@@ -1,13 +1,19 @@
 //! Types for `GET scan/search`.
 
+use std::collections::BTreeSet;
+use std::fmt;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trow_api_policy::vulnerability::{Package, Severity};
-use trow_raft_types::{Digest, RepoName, Tag};
+use trow_raft_types::{Digest, RepoName, Tag, clock};
 
 use super::{ScanSummary, database_age};
 use crate::text::pluralize;
 use crate::types::images::InUseTracking;
+
+/// The number of names that a phrase lists.
+pub const NAMES_SHOWN: usize = 10;
 
 /// A line of the response: a matching image, or the progress so far.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -32,8 +38,11 @@ pub struct AffectedImage {
     pub tag: Option<Tag>,
     /// Its results in brief.
     pub summary: ScanSummary,
-    /// Up to 10 workloads that use it. Requires `view`.
+    /// The workloads that run it or will. Requires `view`.
     pub workloads: Vec<String>,
+    /// The rollback targets and finished workloads that use it. Requires `view`.
+    #[serde(default)]
+    pub idle_workloads: Vec<String>,
     /// Whether further workloads may use it.
     pub has_more_workloads: bool,
     /// Up to 20 matching packages. Empty unless the search has an ID or a package.
@@ -50,10 +59,60 @@ impl AffectedImage {
             .map_or_else(|| format!("{}@{}", self.repo, self.digest), |tag| format!("{}:{tag}", self.repo))
     }
 
-    /// Returns the workloads as one phrase, or `None` if there are none.
+    /// Returns the workloads as one phrase, or `None` if there are none. Idle ones are named only if none runs.
     pub fn used_by(&self) -> Option<String> {
         let more = if self.has_more_workloads { " and possibly more" } else { "" };
-        (!self.workloads.is_empty()).then(|| self.workloads.join(", ") + more)
+        match (&self.workloads[..], &self.idle_workloads[..]) {
+            ([], []) => None,
+            ([], idle) => Some(format!("not running (idle: {})", abridged(idle, idle.len() as u64))),
+            (running, _) => Some(abridged(running, running.len() as u64) + more),
+        }
+    }
+}
+
+/// Joins the first few of `total` names.
+fn abridged(names: &[String], total: u64) -> String {
+    let shown = &names[..names.len().min(NAMES_SHOWN)];
+    match total.saturating_sub(shown.len() as u64) {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
+/// A running image that was not searched.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct UnsearchedImage {
+    /// Its name, with the platform if only that is missing.
+    pub image: String,
+    /// Why it was not searched.
+    pub reason: UnsearchedReason,
+    /// The workloads that run it or will.
+    pub workloads: Vec<String>,
+}
+
+/// The reason that an image was not searched.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum UnsearchedReason {
+    /// This registry does not have it.
+    Missing,
+    /// Its scan failed.
+    Failed,
+    /// It is not a container image for Linux.
+    Unsupported,
+    /// It has no readable result.
+    #[serde(other)]
+    NotScanned,
+}
+
+impl fmt::Display for UnsearchedReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            UnsearchedReason::Missing => "not in this registry",
+            UnsearchedReason::Failed => "scan failed",
+            UnsearchedReason::Unsupported => "cannot be scanned",
+            UnsearchedReason::NotScanned => "no scan result",
+        })
     }
 }
 
@@ -73,9 +132,14 @@ pub struct AffectedPackage {
 /// How much a search has covered. An image that is in several repositories counts in each.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "VulnerabilitySearchCoverage")]
+#[serde(default)]
 pub struct Coverage {
     /// Whether the search has ended.
     pub is_complete: bool,
+    /// The ID that was searched for, in its standard form.
+    pub id: Option<String>,
+    /// The part of a package's name that was searched for. If it equals `id`, either had to match.
+    pub package: Option<String>,
     /// The number of images within the search's scope.
     pub images: u64,
     /// The number of images whose results were searched.
@@ -84,12 +148,30 @@ pub struct Coverage {
     pub with_gaps: u64,
     /// The number of searched images whose results are from an older database than the worker's.
     pub outdated: u64,
-    /// The names of up to 10 searched images with gaps or outdated results.
+    /// The names of searched images with gaps, outdated results or old SBOMs: all running ones, or else up to 10.
     pub partial_images: Vec<String>,
-    /// The number of images that lack a readable result for a platform.
-    pub unscanned: u64,
+    /// The number of searched images whose SBOM is from an earlier version of Trow, and may lack packages.
+    pub old_sboms: u64,
+    /// The number of searched images that also have platforms which were not searched.
+    pub with_other_platforms: u64,
     /// The names of up to 10 of those images.
+    pub other_platform_images: Vec<String>,
+    /// The platforms that were searched in those images.
+    pub platforms: BTreeSet<String>,
+    /// The number of images that lack a readable result for a platform, or that run but are not in this registry.
+    pub unscanned: u64,
+    /// The names of those images: all running ones, or else up to 10.
     pub unscanned_images: Vec<String>,
+    /// All of those images that are running. Requires `view`.
+    pub unsearched_running: Vec<UnsearchedImage>,
+    /// The number of running images that the caller may not see, and that no other number includes. Requires `view`.
+    pub hidden_running: u64,
+    /// Whether every running image is accounted for, including those that this registry does not have.
+    pub knows_all_running: bool,
+    /// With `running`, the matching images that only rollback targets and finished workloads use.
+    pub idle_matches: Vec<String>,
+    /// With `running`, the number of images of such workloads that were not searched.
+    pub idle_unscanned: u64,
     /// The number of matching images, including those that `n` omits.
     pub matches: u64,
     /// The date of the oldest database among the results, in milliseconds since the Unix epoch.
@@ -105,35 +187,108 @@ pub struct Coverage {
 impl Coverage {
     /// Describes what was and was not searched, in sentences. `only_running` is the search's `running`.
     pub fn sentences(&self, only_running: bool) -> Vec<String> {
-        let Coverage { images, searched, with_gaps, outdated, unscanned, .. } = *self;
-        let all = pluralize(images, if only_running { "running image" } else { "image" });
-        let mut first = format!("Searched {searched} of {all}");
-        if unscanned > 0 {
-            first += &format!("; {unscanned} {} not scanned", if unscanned == 1 { "is" } else { "are" });
+        let mut all = vec![self.totals(only_running)];
+        all.extend(self.unsearched_running.iter().map(|UnsearchedImage { image, reason, workloads }| {
+            format!(
+                "Not searched: {image} ({reason}), used by {}.",
+                abridged(workloads, workloads.len() as u64)
+            )
+        }));
+        let running = self.unsearched_running.len();
+        if let Some(others) = self.unscanned_images.get(running..).filter(|names| !names.is_empty()) {
+            all.push(format!(
+                "Not scanned: {}.",
+                abridged(others, self.unscanned.saturating_sub(running as u64))
+            ));
         }
-        if with_gaps > 0 {
-            first += &format!("; {with_gaps} could be checked only in part");
+        if !self.partial_images.is_empty() {
+            let more = if self.partial_images.len() < NAMES_SHOWN { "" } else { " among others" };
+            let names = &self.partial_images[..self.partial_images.len().min(NAMES_SHOWN)];
+            all.push(format!("Incomplete or outdated{more}: {}.", names.join(", ")));
         }
-        if outdated > 0 {
-            first += &format!(
-                "; {outdated} {} not rescanned with the current database",
-                if outdated == 1 { "was" } else { "were" }
-            );
+        if self.with_other_platforms > 0 {
+            all.push(format!(
+                "Searched only for {}, and not for other platforms: {}.",
+                Vec::from_iter(self.platforms.iter().cloned()).join(", "),
+                abridged(&self.other_platform_images, self.with_other_platforms)
+            ));
         }
-        let partial = if self.partial_images.len() < 10 { "" } else { " among others" };
-        let age = self.database.map(|date| format!(" {}", database_age(date))).unwrap_or_default();
-        let more = if unscanned > self.unscanned_images.len() as u64 { ", and more" } else { "" };
+        if !self.idle_matches.is_empty() {
+            let names = abridged(&self.idle_matches, self.idle_matches.len() as u64);
+            all.push(format!(
+                "Rollback targets or finished workloads use matching images that do not run: {names}."
+            ));
+        }
+        if self.idle_unscanned > 0 {
+            let images = pluralize(self.idle_unscanned, "image");
+            all.push(format!(
+                "Rollback targets or finished workloads use {images} that could not be searched."
+            ));
+        }
+        all.extend(self.scope(only_running));
+        all.extend(self.doubts());
+        all
+    }
+
+    fn totals(&self, only_running: bool) -> String {
+        let all = pluralize(self.images, if only_running { "running image" } else { "image" });
+        let mut text = format!("Searched {} of {all}", self.searched);
+        for (count, verbs, rest) in [
+            (self.unscanned, ["is", "are"], "not scanned"),
+            (self.with_gaps, ["could"; 2], "be checked only in part"),
+            (self.outdated, ["was", "were"], "not rescanned with the current database"),
+            (self.old_sboms, ["has", "have"], "an old SBOM that may lack packages"),
+        ] {
+            if count > 0 {
+                text += &format!("; {count} {} {rest}", verbs[usize::from(count > 1)]);
+            }
+        }
+        format!("{text}.{}", self.database.map(|date| format!(" {}", database_age(date))).unwrap_or_default())
+    }
+
+    /// Describes the images that the numbers do not include.
+    fn scope(&self, only_running: bool) -> impl Iterator<Item = String> {
         let limited = if self.is_limited { ", or that you may not pull," } else { "" };
+        let other = if self.knows_all_running { "Other images" } else { "Images" };
         let all = [
-            Some(format!("{first}.{age}")),
-            (unscanned > 0).then(|| format!("Not scanned: {}{more}.", self.unscanned_images.join(", "))),
-            (!self.partial_images.is_empty())
-                .then(|| format!("Incomplete or outdated{partial}: {}.", self.partial_images.join(", "))),
-            Some(format!("Images that Trow does not have{limited} are not covered.")),
+            (self.hidden_running > 0).then(|| {
+                format!(
+                    "You may not see {}, which the numbers omit.",
+                    pluralize(self.hidden_running, "running image")
+                )
+            }),
+            (!(only_running && self.knows_all_running))
+                .then(|| format!("{other} that Trow does not have{limited} are not covered.")),
             (self.running == Some(InUseTracking::Stale)).then(|| {
                 "The list of running images may be outdated, because Kubernetes is not reporting.".to_owned()
             }),
         ];
-        all.into_iter().flatten().collect()
+        all.into_iter().flatten()
+    }
+
+    /// Describes what a search without matches rests on.
+    fn doubts(&self) -> Option<String> {
+        let database = match self.database {
+            Some(date) => format!("The database of {}", clock::timestamp(date)),
+            None => "A database".to_owned(),
+        };
+        let unlisted =
+            "Packages that the scanner does not recognize, such as code that is compiled in, are not found.";
+        match (&self.id, &self.package) {
+            _ if self.matches > 0 || !self.idle_matches.is_empty() => None,
+            (Some(id), Some(package)) if id == package => Some(format!(
+                "{id:?} was searched for as an ID and as part of a package's name, but not as a vulnerability's \
+                 nickname. {database} may not know a new ID yet: search for the affected package with `trow vulns \
+                 --package NAME`. {unlisted}"
+            )),
+            (Some(id), _) => Some(format!(
+                "{database} may not know {id} yet, and Trow cannot tell whether it does: also search for the affected \
+                 package with `trow vulns --package NAME`."
+            )),
+            (None, Some(package)) => Some(format!(
+                "No name of a package, a source package or its file contains {package:?}. {unlisted}"
+            )),
+            (None, None) => None,
+        }
     }
 }

@@ -7,6 +7,32 @@ use trow_raft_types::{Digest, RepoName};
 
 /// The maximum size of an uncompressed SBOM, and of a report, in bytes.
 pub const DOCUMENT_MAX: usize = 64 << 20;
+/// The maximum size of a compressed analysis in bytes.
+pub const ANALYSIS_MAX: usize = 32 << 20;
+
+/// The request body of `POST scan/queue`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ScanPoll")]
+pub struct Poll {
+    /// The worker's state.
+    #[serde(flatten)]
+    pub state: WorkerState,
+    /// The image that the worker begins or continues to scan. The response then has no images.
+    #[serde(default)]
+    pub scanning: Option<ScanInProgress>,
+    /// Whether this is the first request of the process. A scan that was in progress then counts as interrupted.
+    #[serde(default)]
+    pub is_first: bool,
+}
+
+/// A scan that has begun.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ScanInProgress {
+    /// The repository that the image is pulled from.
+    pub repo: RepoName,
+    /// The manifest's digest.
+    pub digest: Digest,
+}
 
 /// The state of the scan worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -16,6 +42,9 @@ pub struct WorkerState {
     pub scanner: String,
     /// The date of its vulnerability database in milliseconds since the Unix epoch. Null until it can scan.
     pub database: Option<u64>,
+    /// The date of its Java index in milliseconds since the Unix epoch. Null from a worker that creates no analyses.
+    #[serde(default)]
+    pub java_database: Option<u64>,
     /// Why a database could not be updated.
     pub error: Option<String>,
 }
@@ -40,6 +69,9 @@ pub struct QueuedImage {
     pub digest: Digest,
     /// Whether this scanner version has stored an SBOM, so that the layers need not be read.
     pub has_sbom: bool,
+    /// Whether it has also stored an analysis, which the worker prefers.
+    #[serde(default)]
+    pub has_analysis: bool,
 }
 
 /// Where the worker pulls a database from.
@@ -69,6 +101,15 @@ pub struct Submission {
     /// A new SBOM of up to 64 MiB, compressed with gzip and encoded in base64. Null keeps the stored one.
     #[serde(default)]
     pub sbom: Option<String>,
+    /// With a new SBOM, the scanner's own data about the layers, in base64. It has up to 32 MiB.
+    #[serde(default)]
+    pub analysis: Option<String>,
+    /// Without a new SBOM, whether the report was derived from the stored analysis, and not from the SBOM.
+    #[serde(default)]
+    pub used_analysis: bool,
+    /// With a new SBOM, the date of the Java index if that did not identify every archive.
+    #[serde(default)]
+    pub incomplete_java_database: Option<u64>,
     /// Why the scan failed.
     #[serde(default)]
     pub error: Option<String>,

@@ -1,4 +1,4 @@
-//! Parses `vulnerabilities` and `vulnerabilityExceptions`.
+//! Parses `vulnerabilities`, `vulnerabilityExceptions` and `vulnerabilityControllers`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::yaml::reader::{FieldValue, Fields, Reader};
 /// The valid fields of a condition and of an exception.
 pub(in crate::image_policy) const CONDITION: &[&str] =
     &["severity", "grace", "fixable", "unscanned", "maxAge"];
-pub(in crate::image_policy) const EXCEPTION: &[&str] = &["id", "image", "until", "reason"];
+pub(in crate::image_policy) const EXCEPTION: &[&str] = &["id", "package", "image", "until", "reason"];
 
 /// The maximum number of exceptions. A review may compare an image with all of them.
 const EXCEPTIONS_MAX: usize = 1000;
@@ -87,16 +87,41 @@ fn exception(reader: &mut Reader, place: FieldValue<'_>) -> Option<Exception> {
         }
         Some((text, place.node.at))
     };
-    let id = read("id", "name one vulnerability, such as CVE-2021-44228", is_id);
+    let has_package = fields.has("package");
+    let id = (fields.has("id") || !has_package)
+        .then(|| read("id", "name one vulnerability, such as CVE-2021-44228, or a `package`", is_id));
+    let package =
+        has_package.then(|| read("package", "name one package, such as linux-libc-dev", is_package));
     let until = read("until", "specify the first day without the exception, such as 2027-03-01", |text| {
         day(text).is_some()
     });
     read("reason", "say why the risk is accepted", |text| !text.trim().is_empty());
     let image = required(reader, &fields, "image", "specify an image pattern")?;
     let image: ImagePattern = reader.parsed(&image)?;
-    let ((id, _), (until, at)) = id.zip(until)?;
+    // An invalid field must not widen the exception.
+    let text =
+        |field: Option<Option<(&str, _)>>| field.map_or(Some(None), |read| Some(Some(read?.0.to_owned())));
+    let (id, package, (until, at)) = (text(id)?, text(package)?, until?);
     let image = Arc::new(Index::new([&image].into_iter()));
-    Some(Exception { field: place.field, at, id: id.to_owned(), image, until: day(until)? })
+    Some(Exception { field: place.field, at, id, package, image, until: day(until)? })
+}
+
+/// Parses `vulnerabilityControllers`.
+pub(in crate::image_policy) fn controllers(reader: &mut Reader, top: &Fields<'_>) -> Vec<String> {
+    reader.items(top.get("vulnerabilityControllers"), |reader, place| {
+        let name = reader.text(&place)?;
+        let account = name.strip_prefix("system:serviceaccount:").map(|rest| rest.split(':').collect::<Vec<_>>());
+        let is_malformed = account.is_some_and(|parts| parts.len() != 2 || parts.contains(&""));
+        if name.is_empty() || name.trim() != name || name.contains('*') || is_malformed {
+            let why = "expected a Kubernetes user name without wildcards, such as system:serviceaccount:NAMESPACE:NAME";
+            reader.error(&place.field, place.node.at, why);
+        }
+        Some(name.to_owned())
+    })
+}
+
+fn is_package(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|b| b.is_ascii_graphic() && !b"*?,".contains(&b))
 }
 
 fn is_id(text: &str) -> bool {

@@ -121,6 +121,24 @@ fn an_exception_covers_one_vulnerability_of_matching_images_until_its_day() {
 }
 
 #[test]
+fn an_exception_for_a_package_covers_only_that_package_until_its_day() {
+    for (fields, expected) in [
+        ("package: Log4j", Verdict::Allow),
+        ("package: log4j, id: CVE-1", Verdict::Allow),
+        ("package: log4j, id: CVE-2", Verdict::Deny),
+        ("package: log4", Verdict::Deny),
+    ] {
+        let policy = policy(&format!(
+            "vulnerabilities: {{ severity: high }}\nvulnerabilityExceptions:\n  \
+             - {{ {fields}, image: trow.example.com/**, until: 2027-01-11, reason: r }}"
+        ));
+        assert_eq!(decide(&policy, critical()).verdict, expected, "{fields}");
+        assert_eq!(decide(&policy, ScanFacts { now: NOW + DAY, ..critical() }).verdict, Verdict::Deny);
+        assert_eq!(policy.level(), trow_raft_types::command::WORKLOADS_LEVEL);
+    }
+}
+
+#[test]
 fn unscanned_decides_for_a_missing_or_unreadable_result() {
     let [deny, warn] =
         ["", ", unscanned: warn"].map(|it| policy(&format!("vulnerabilities: {{ severity: high{it} }}")));
@@ -211,6 +229,14 @@ fn mistakes_name_the_field_and_the_remedy() {
         (exception("id: CVE-*, image: a.io/b, until: 2027-03-01, reason: r"), "[0].id: is invalid"),
         (exception("id: CVE-1, image: a.io/b, until: 2027-02-30, reason: r"), "[0].until: is invalid"),
         (exception("id: CVE-1, until: 2027-03-01, reason: r"), "[0].image: is missing"),
+        (exception("image: a.io/b, until: 2027-03-01, reason: r"), "[0].id: is missing"),
+        (
+            exception("package: linux-*, image: a.io/b, until: 2027-03-01, reason: r"),
+            "[0].package: is invalid",
+        ),
+        (exception("package: a, image: a.io/b, reason: r"), "[0].until: is missing"),
+        ("vulnerabilityControllers: ['system:serviceaccount:kafka:*']".to_owned(), "without wildcards"),
+        ("vulnerabilityControllers: ['system:serviceaccount:operator']".to_owned(), "NAMESPACE:NAME"),
     ] {
         assert!(errors(&text).contains(expected), "{text}: {}", errors(&text));
     }

@@ -23,6 +23,8 @@ pub struct Fetched {
     pub order: Option<SourceOrder>,
     /// Whether it requires a login, if the registry reports that.
     pub visibility: Option<Visibility>,
+    /// Why the tag may be outdated, if the pull-through cache could not check it.
+    pub stale: Option<String>,
 }
 
 /// A page of any of the lists.
@@ -78,7 +80,10 @@ impl Registry {
         manifest.is_sparse = reply.headers().contains_key(SPARSE);
         let visibility =
             header(&reply, VISIBILITY.as_str()).map(|text| text.parse().unwrap_or(Visibility::Private));
-        Ok(Some(Fetched { manifest, bytes, order, visibility }))
+        let mut warnings = reply.headers().get_all("warning").iter().filter_map(|value| value.to_str().ok());
+        let stale =
+            warnings.find_map(|text| Some(text.split_once("\"stale: ")?.1.trim_end_matches('"').to_owned()));
+        Ok(Some(Fetched { manifest, bytes, order, visibility, stale }))
     }
 
     /// Returns the digest of a manifest, if the repository has it.

@@ -1,0 +1,128 @@
+//! Every image that Kubernetes workloads use, whether or not this registry has it.
+//!
+//! Retention's list protects whatever a workload may need. This one says what runs: the leader stores it as the
+//! workloads name their images, and each node resolves those names when it reads the list.
+
+mod record;
+mod resolve;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use trow_api_spec::ImageName;
+use trow_raft_state::{StateError, View};
+use trow_raft_types::{Digest, RecordClass, RecordKind};
+
+use crate::records::{Record, UnknownFields};
+pub use record::{JOB, update};
+pub use resolve::{ImagesInUse, UsedImage, repository_of};
+
+/// The complete list.
+pub type Listing = BTreeMap<ImageUse, Users>;
+
+/// The use of an image in one namespace.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ImageUse {
+    /// The namespace.
+    pub namespace: String,
+    /// The digest that the container runtime reports. `None` for a template, and until a container has started.
+    pub reported: Option<Digest>,
+    /// The reference as written, which may be invalid.
+    pub image: String,
+}
+
+/// The workloads that use an image, each as its kind, namespace and name.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Users {
+    /// The workloads that run or will run.
+    pub running: BTreeSet<String>,
+    /// Rollback targets and finished workloads.
+    pub idle: BTreeSet<String>,
+    /// Whether either list is incomplete.
+    pub has_more: bool,
+    /// The platforms of the running workloads, as `os/architecture`. Empty if they are unknown.
+    pub platforms: BTreeSet<String>,
+}
+
+/// The stored form of an [`ImageUse`], which is its key.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct StoredUse {
+    users: Users,
+    /// The cluster time at which the last workload was deleted.
+    gone_since: Option<u64>,
+    #[serde(flatten)]
+    unknown: UnknownFields,
+}
+
+impl Record for StoredUse {
+    const KIND: RecordKind =
+        RecordKind { name: "workload-image", class: RecordClass::ClusterLocal, limit: 100_000 };
+}
+
+/// Exists once a whole list has been stored. The key is empty.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Listed {
+    /// Whether some uses were omitted because of the limit.
+    is_truncated: bool,
+}
+
+impl Record for Listed {
+    const KIND: RecordKind = RecordKind { name: "workload-list", class: RecordClass::ClusterLocal, limit: 1 };
+}
+
+impl ImageUse {
+    fn key(&self) -> String {
+        let reported = self.reported.map_or("-".to_owned(), |digest| digest.to_string());
+        let mut key = format!("{} {reported} {}", self.namespace, self.image);
+        key.truncate(key.floor_char_boundary(trow_raft_types::limits::RECORD_KEY_MAX));
+        key
+    }
+
+    fn from_key(key: &str) -> Option<ImageUse> {
+        let (namespace, rest) = key.split_once(' ')?;
+        let (reported, image) = rest.split_once(' ')?;
+        Some(ImageUse {
+            namespace: namespace.to_owned(),
+            reported: reported.parse().ok(),
+            image: image.to_owned(),
+        })
+    }
+}
+
+impl Users {
+    /// Adds the workloads of `other`.
+    pub fn add(&mut self, other: &Users) {
+        self.running.extend(other.running.iter().cloned());
+        self.idle.extend(other.idle.iter().cloned());
+        self.platforms.extend(other.platforms.iter().cloned());
+        self.has_more |= other.has_more;
+    }
+
+    /// Returns whether no workload uses the image.
+    pub fn is_empty(&self) -> bool {
+        self.running.is_empty() && self.idle.is_empty()
+    }
+}
+
+/// Returns the digests with which containers have started in a namespace, if their Pods exist or did so within the
+/// last 14 days. Returns `None` if workloads are not tracked.
+///
+/// # Errors
+/// Fails if the metadata store cannot be read.
+pub fn started_in(view: &View, namespace: &str) -> Result<Option<BTreeSet<Digest>>, StateError> {
+    if Listed::get(view, "")?.is_none() {
+        return Ok(None);
+    }
+    let mut digests = BTreeSet::new();
+    view.scan_records(StoredUse::KIND, &format!("{namespace} "), &mut |key, _| {
+        if let Some(ImageUse { reported: Some(reported), image, .. }) = ImageUse::from_key(key) {
+            digests.insert(reported);
+            digests.extend(image.parse::<ImageName>().ok().and_then(|name| name.digest));
+        }
+        Ok(())
+    })?;
+    Ok(Some(digests))
+}
