@@ -1,7 +1,6 @@
 //! Stores an SBOM, a report and an analysis as the layers of an untagged artifact, so that they are replicated,
 //! repaired and backed up like any blob.
 
-use std::collections::BTreeSet;
 use std::io::{self, Read as _, Write as _};
 use std::sync::{Arc, LazyLock};
 
@@ -10,11 +9,11 @@ use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use futures::{TryStreamExt as _, stream};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::Semaphore;
 use trow_api_admin::types::scan::worker::DOCUMENT_MAX;
 use trow_api_oci::ByteStream;
-use trow_api_oci::records::{Record as _, UpdateError};
+use trow_api_oci::records::UpdateError;
 use trow_api_policy::vulnerability::Report;
 use trow_api_spec::manifest::parse::parse;
 use trow_raft_consensus::blocking;
@@ -23,11 +22,11 @@ use trow_raft_types::command::SYSTEM;
 use trow_raft_types::name::SCAN_RESULTS_REPO;
 use trow_raft_types::{Applied, Command, Digest, Outcome, RepoName};
 
-use crate::records::{Scan, ScanResult};
+use crate::records::Scan;
 use crate::{ScanError, Scans};
 
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
-const REPORT_TYPE: &str = "application/vnd.trow.scan.report.v1+json+gzip";
+pub(crate) const REPORT_TYPE: &str = "application/vnd.trow.scan.report.v1+json+gzip";
 /// The config that all artifacts share if an earlier version stored them.
 pub(crate) const SHARED_CONFIG: Bytes = Bytes::from_static(br#"{"io.trow.scan":1}"#);
 
@@ -65,44 +64,8 @@ pub(crate) fn is_intact(view: &View, scan: &Scan) -> Result<bool, StateError> {
 }
 
 /// Returns the config of a manifest's artifacts. Its digest leads to all of them, including the replaced ones.
-fn config_for(manifest: &Digest) -> Bytes {
+pub(crate) fn config_for(manifest: &Digest) -> Bytes {
     format!(r#"{{"io.trow.scan":1,"manifest":"{manifest}"}}"#).into()
-}
-
-/// Returns the artifacts and blobs that a purge of these manifests must also remove, because SBOMs and analyses contain
-/// an image's labels and environment. Reports contain neither, and other images may share them.
-///
-/// # Errors
-/// Fails if the metadata store cannot be read.
-pub fn purge_of(
-    view: &View,
-    manifests: impl IntoIterator<Item = Digest>,
-) -> Result<(BTreeSet<(RepoName, Digest)>, BTreeSet<Digest>), StateError> {
-    let (mut artifacts, mut blobs) = (BTreeSet::new(), BTreeSet::new());
-    for manifest in manifests {
-        let sbom =
-            ScanResult::get(view, &manifest.to_string())?.and_then(|it| it.value.scan).map(|it| it.sbom);
-        for blob in sbom.into_iter().chain([Digest::sha256(&config_for(&manifest))]) {
-            artifacts
-                .extend(view.manifests_referencing(&blob)?.into_iter().filter(|(repo, _)| *repo == *REPO));
-        }
-    }
-    for (repo, artifact) in &artifacts {
-        let body = match view.body(artifact)? {
-            Some(body) => Some(body),
-            None => view.deleted(repo, artifact)?.map(|deleted| deleted.body),
-        };
-        let parsed: Value = body.and_then(|body| serde_json::from_slice(&body).ok()).unwrap_or_default();
-        let layers =
-            parsed["layers"].as_array().into_iter().flatten().filter(|it| it["mediaType"] != REPORT_TYPE);
-        blobs.extend(layers.filter_map(|layer| layer["digest"].as_str()?.parse::<Digest>().ok()));
-    }
-    for blob in blobs.clone() {
-        if !view.manifests_referencing(&blob)?.iter().all(|user| artifacts.contains(user)) {
-            blobs.remove(&blob);
-        }
-    }
-    Ok((artifacts, blobs))
 }
 
 pub(crate) fn accepted(applied: Applied) -> Result<(), ScanError> {

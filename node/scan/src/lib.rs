@@ -17,6 +17,7 @@ mod inventory;
 mod metrics;
 mod names;
 mod pulled;
+mod purge;
 mod queue;
 mod records;
 mod results;
@@ -42,10 +43,11 @@ use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::View;
 use trow_raft_types::Digest;
 
-pub use artifact::{compress, decompress, purge_of};
+pub use artifact::{compress, decompress};
 pub use error::ScanError;
 use inventory::Inventory;
 pub use names::may_read;
+pub use purge::ScanPurge;
 pub use settings::{DatabaseName, Settings};
 
 /// How long a read waits for a quorum, and how long there may have been no leader for it to wait at all.

@@ -72,7 +72,7 @@ impl Pulled {
 }
 
 impl Scans {
-    /// Records the pulled images whenever this node is the leader. Returns at once if scanning is disabled.
+    /// Records the pulled images whenever this node is the leader. Returns immediately if scanning is disabled.
     pub async fn record_cached_images(&self) {
         let schedule = Mutex::default();
         if self.is_enabled() {

@@ -9,6 +9,7 @@ use trow_api_policy::access::Permissions;
 use trow_blobs::gc::steps::StepRunner;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Digest, Reference, RepoName};
+use trow_scan::ScanPurge;
 
 use super::delete::{first_immutable, first_in_use};
 use crate::error::AdminError;
@@ -38,7 +39,8 @@ pub(crate) async fn purge(
     let blobs: Vec<Digest> = blobs.into_iter().collect();
     if !dry_run {
         let digests: Vec<Digest> = manifests.iter().map(|(_, digest)| *digest).collect();
-        let (artifacts, sboms) = steps.read(move |view| trow_scan::purge_of(view, digests)).await?;
+        let ScanPurge { artifacts, blobs: sboms } =
+            steps.read(move |view| ScanPurge::of(view, digests)).await?;
         // The metadata tracks pending purges per blob only. If there are no blobs, a manifest digest stands in.
         let mut noted: Vec<Digest> = if blobs.is_empty() {
             manifests.iter().take(1).map(|(_, digest)| *digest).collect()

@@ -73,13 +73,13 @@ fn users_of(
         users.idle.iter().for_each(|user| add(user, digest, (None, true)));
     }
     // Retention also protects the images of deleted workloads, and the earlier digests of a tag.
-    let is_running = |user: &String| users().any(|(_, users)| users.running.contains(user));
-    let unresolved = |user: &String| in_use.missing.values().any(|it| it.users.running.contains(user));
+    let running = users().map(|(_, users)| users).chain(in_use.missing.values().map(|it| &it.users));
+    let running: BTreeSet<&String> = running.flat_map(|users| &users.running).collect();
     for digest in &related {
         for row in view.running(Some(digest))? {
             let gone_ms = row.gone_since.map(|since| time.saturating_sub(since));
             for user in &row.users {
-                add(user, *digest, (gone_ms, gone_ms.is_none() && !is_running(user) && !unresolved(user)));
+                add(user, *digest, (gone_ms, gone_ms.is_none() && !running.contains(user)));
             }
         }
     }

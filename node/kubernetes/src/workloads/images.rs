@@ -23,7 +23,7 @@ pub(super) struct Container {
     pub image: Option<ImageName>,
     /// The reference as written. Empty for a placeholder.
     pub written: String,
-    /// The digest that the runtime reports, which is that of the config if it knows no manifest.
+    /// The digest that the runtime reports: the config digest if it knows no manifest.
     pub reported: Option<Digest>,
     /// The manifest digest that the runtime reports.
     pub runs: Option<Digest>,

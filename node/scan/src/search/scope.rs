@@ -44,7 +44,7 @@ pub(super) fn candidates(
         }
         let results = image::results(view, &it.parts)?;
         let mut summary = summarize(&results);
-        // The other platforms that workloads are known to run on are listed by themselves.
+        // The other platforms that workloads are known to run on are listed separately.
         if it.has_other_platforms && (!only_running || users.platforms.is_empty()) {
             summary.only_for =
                 it.parts.iter().flat_map(|part| &part.platform).map(ToString::to_string).collect();

@@ -120,7 +120,7 @@ async fn a_purge_includes_the_current_and_the_replaced_sboms_of_only_that_image(
         node.scans.submit("worker", digest, submission).await.unwrap();
         cleanup::run_at(&node.metadata, clock::now() + DAY).await.unwrap();
     }
-    let (artifacts, blobs) = purge_of(&node.metadata.local(), [purged]).unwrap();
+    let ScanPurge { artifacts, blobs } = ScanPurge::of(&node.metadata.local(), [purged]).unwrap();
     node.commit(Command::Purge { manifests: Vec::from_iter(artifacts), blobs: Vec::from_iter(blobs) }).await;
     let exists = |sbom| node.metadata.local().blob(sbom).unwrap().is_some();
     assert_eq!(Vec::from_iter(sboms.iter().map(exists)), [false, false, true]);
