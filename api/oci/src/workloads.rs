@@ -15,7 +15,7 @@ use trow_raft_types::{Digest, RecordClass, RecordKind};
 
 use crate::records::{Record, UnknownFields};
 pub use record::{JOB, update};
-pub use resolve::{ImagesInUse, UsedImage, repository_of};
+pub use resolve::{ImagesInUse, NamedUse, UsedImage, repository_of};
 
 /// The complete list.
 pub type Listing = BTreeMap<ImageUse, Users>;
@@ -43,6 +43,10 @@ pub struct Users {
     pub has_more: bool,
     /// The platforms of the running workloads, as `os/architecture`. Empty if they are unknown.
     pub platforms: BTreeSet<String>,
+    /// Whether a running workload accepts the digest that its Kubernetes node already has for the tag.
+    pub may_reuse: bool,
+    /// When the oldest running Pod with the image as a volume was created, in milliseconds since the Unix epoch.
+    pub mounted_since: Option<u64>,
 }
 
 /// The stored form of an [`ImageUse`], which is its key.

@@ -129,6 +129,8 @@ async fn worker_and_policy(kubernetes: Kubernetes) -> Result<()> {
     })
     .await?;
     trow.expect_output("exec trow-0 -- trow who-uses shop/web:1", "now, idle").await?;
+    let worker = "exec trow-0 -- trow who-uses ghcr.io/aquasecurity/trivy:0.70.0";
+    trow.expect_output(worker, "Pod trow/trow-scan-").await?;
     trow.expect_output("exec trow-0 -- trow vulns CVE-2099-7 --running", "(not in this registry), used by")
         .await?;
 

@@ -68,20 +68,40 @@ async fn decision(r: Request<GetScanDecision, Scanning>) -> Result<ScanDecision,
             return Ok(ScanDecision { stale, ..ScanDecision::default() });
         };
         drop(view);
-        let (image, host) = r.state.scans.reference(&r.permissions, &query).await?;
+        let references = r.state.scans.references(&r.permissions, &query).await?;
         let policy = blocking(move || Policy::parse(&String::from_utf8_lossy(&document))).await;
         let (policy, namespace) = (policy.map_err(AdminError::Policy)?, query.namespace.as_deref());
-        let check =
-            r.state.explainer.check_scan(&policy, namespace.unwrap_or(DEFAULT_NAMESPACE), &image, host).await;
-        Ok(match check.map_err(AdminError::Unavailable)? {
-            Some(ScanCheck { denial, mode, findings, warnings }) => {
-                let is_enforced = denial.is_some() && mode == Mode::Enforce;
-                ScanDecision { has_condition: true, denial, is_enforced, findings, warnings, stale }
-            }
-            None => ScanDecision { stale, ..ScanDecision::default() },
-        })
+        let mut decisions = Vec::new();
+        for (image, host) in references {
+            let check = r.state.explainer.check_scan(
+                &policy,
+                namespace.unwrap_or(DEFAULT_NAMESPACE),
+                &image,
+                host.clone(),
+            );
+            let decision = match check.await.map_err(AdminError::Unavailable)? {
+                Some(ScanCheck { denial, mode, findings, warnings }) => {
+                    let is_enforced = denial.is_some() && mode == Mode::Enforce;
+                    ScanDecision { has_condition: true, denial, is_enforced, findings, warnings, stale }
+                }
+                None => ScanDecision { stale, ..ScanDecision::default() },
+            };
+            decisions.push((decision, host.unwrap_or_default()));
+        }
+        Ok(strictest(decisions))
     })
     .await
+}
+
+/// Returns the strictest of the decisions for an image under each hostname.
+fn strictest(decisions: Vec<(ScanDecision, String)>) -> ScanDecision {
+    let rank = |it: &ScanDecision| (it.is_enforced, it.denial.is_some(), it.has_condition);
+    let admitting = decisions.iter().find(|(it, _)| it.denial.is_none()).map(|(_, host)| host.clone());
+    let (mut decision, host) = decisions.into_iter().rev().max_by_key(|(it, _)| rank(it)).unwrap_or_default();
+    decision.warnings.extend(admitting.filter(|_| decision.denial.is_some()).map(|other| {
+        format!("the image is denied as {host}/…, but not as {other}/…: write its name with the host that Pods use")
+    }));
+    decision
 }
 
 async fn analysis(r: Request<GetScanAnalysis, Scanning>) -> Result<Body, AdminError> {

@@ -47,6 +47,8 @@ struct Workload {
     containers: Vec<Container>,
     placement: Placement,
     lifecycle: Lifecycle,
+    /// For a Pod, the end of the second in which it was created, in milliseconds since the Unix epoch.
+    created: Option<u64>,
 }
 
 /// Watches the workloads.
@@ -83,7 +85,7 @@ impl WorkloadWatch {
         for kind in &self.kinds {
             let objects = current(kind)?;
             let newest = lifecycle::newest_revisions(objects.by_name.values().map(|it| &it.lifecycle));
-            for (name, Workload { namespace, containers, placement, lifecycle }) in &objects.by_name {
+            for (name, Workload { namespace, containers, placement, lifecycle, .. }) in &objects.by_name {
                 let may_start = lifecycle.may_start(&newest);
                 let platforms = if may_start { placement.platforms(&nodes) } else { Vec::new() };
                 for container in containers {
@@ -114,10 +116,11 @@ impl WorkloadWatch {
         for kind in &self.kinds {
             let objects = current(kind)?;
             let newest = lifecycle::newest_revisions(objects.by_name.values().map(|it| &it.lifecycle));
-            for (name, Workload { namespace, containers, placement, lifecycle }) in &objects.by_name {
+            for (name, Workload { namespace, containers, placement, lifecycle, created }) in &objects.by_name
+            {
                 let will_start = lifecycle.will_start(&newest);
                 let platforms = nodes.as_ref().filter(|_| will_start).map(|nodes| placement.platforms(nodes));
-                for Container { written, reported, .. } in
+                for Container { written, reported, may_reuse, is_volume, .. } in
                     containers.iter().filter(|it| !it.written.is_empty())
                 {
                     let image = ImageUse {
@@ -128,6 +131,9 @@ impl WorkloadWatch {
                     let users = listing.entry(image).or_default();
                     if will_start { &mut users.running } else { &mut users.idle }.insert(name.clone());
                     users.platforms.extend(platforms.iter().flatten().cloned());
+                    users.may_reuse |= will_start && *may_reuse;
+                    let mounted = created.filter(|_| will_start && *is_volume);
+                    users.mounted_since = users.mounted_since.into_iter().chain(mounted).min();
                 }
             }
         }
@@ -142,6 +148,11 @@ impl WorkloadWatch {
                 containers: images::extract(&object.data),
                 placement: Placement::of(&object.data),
                 lifecycle: Lifecycle::of(object),
+                created: (kind.1 == "Pod").then(|| {
+                    let seconds =
+                        object.metadata.creation_timestamp.as_ref().map_or(0, |it| it.0.as_second());
+                    (seconds.unsigned_abs() + 1) * 1000
+                }),
             };
             self.watch(*kind, objects, read, "track images in use, for retention.running", metadata)
         });

@@ -137,8 +137,8 @@ impl Scans {
     }
 }
 
-/// Returns whether containers have started in the namespace with this digest, or with all the manifests that are scanned
-/// for it. A runtime may report one of those, or another index that lists them. Blocks.
+/// Returns whether containers have started in the namespace with this digest, or with a manifest that is scanned for
+/// it. A runtime may also report another index, which counts if it has all those manifests. Blocks.
 fn has_run(
     view: &View,
     platforms: &[Platform],
@@ -157,6 +157,9 @@ fn has_run(
         return Ok(Some(true));
     }
     let parts = parts_of(digest)?;
+    if !parts.is_disjoint(&started) {
+        return Ok(Some(true));
+    }
     for part in &parts {
         let mut has_run = false;
         for image in running::images_with(view, *part)?.intersection(&started) {

@@ -11,7 +11,7 @@ use trow_raft_types::{Digest, RepoName};
 
 use crate::names::pull_name;
 use crate::pulled::Pulled;
-use crate::records::ScanResult;
+use crate::records::{ScanResult, Worker};
 
 /// The maximum number of manifests that one image may consist of, including nested indexes.
 const MANIFESTS_MAX: usize = 64;
@@ -169,9 +169,16 @@ impl Part {
         let mut result = ScanResult::of(view, &self.digest)?;
         let Some(scan) = &mut result.scan else { return Ok(result) };
         scan.gaps.extend(self.lacks_sibling.then_some(Gap::MissingPlatform));
+        // A worker that reports no Java index is from a version that matches nothing but SBOMs.
+        if scan.analysis.is_none() && Worker::read(view)?.is_some_and(|it| it.state.java_database.is_some()) {
+            scan.gaps.push(Gap::SbomOnly);
+        }
         let is_source = || match &scan.repo {
             Some(source) => Ok::<_, StateError>(*source == pull_name(&self.repo)),
-            None => Ok(view.repos_with_manifest(&self.digest)?.len() == 1),
+            None => {
+                let since = view.manifest(&self.repo, &self.digest)?.map(|row| row.pushed_at);
+                Ok(since.is_some() && since <= scan.read_before(view)?)
+            }
         };
         let is_shared = self.is_present && (is_source()? || self.has_blobs(view)?);
         Ok(if is_shared { result } else { ScanResult { scan: None, ..result } })

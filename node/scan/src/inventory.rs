@@ -42,6 +42,8 @@ pub(crate) struct Image {
     pub(crate) parts: Vec<Part>,
     /// Whether it also has platforms that are not among its parts.
     pub(crate) has_other_platforms: bool,
+    /// The platforms that running workloads use, if it has further ones.
+    pub(crate) used_platforms: Option<Vec<Platform>>,
     pub(crate) users: Users,
     /// Whether its repository matches `scan.repos`.
     pub(crate) is_selected: bool,
@@ -215,6 +217,12 @@ impl Reader<'_> {
         Ok(())
     }
 
+    /// Returns whether the workloads of a manifest name another repository, and it was pushed to one.
+    fn runs_from_elsewhere(&self, repo: &RepoName, digest: &Digest) -> Result<bool, StateError> {
+        Ok(self.in_use.present.get(digest).is_some_and(|used| used.repo.as_ref() != Some(repo))
+            && self.view.repos_with_manifest(digest)?.iter().any(|it| !it.is_cached()))
+    }
+
     fn add(
         &mut self,
         repo: &RepoName,
@@ -238,13 +246,22 @@ impl Reader<'_> {
             }
         }
         let name = pull_name(repo);
+        if !was_pulled && self.runs_from_elsewhere(&name, &digest)? {
+            users = Users::default();
+        }
+        let others = image::other_platforms(self.view, repo, digest, &parts)?;
+        let runs =
+            |child: &Digest| self.in_use.present.get(child).is_some_and(|it| !it.users.running.is_empty());
+        let used = others.iter().filter(|(child, _)| runs(child)).map(|(_, platform)| platform.clone());
+        let used_platforms = Some(Vec::from_iter(used)).filter(|used| used.len() < others.len());
         let is_selected = self.settings.repos.iter().any(|pattern| pattern.matches(name.as_str()));
         self.listed.extend(manifests.into_iter().map(|manifest| (repo.clone(), manifest)));
         self.images.push(Image {
             repo: repo.clone(),
             digest,
             tag,
-            has_other_platforms: !image::other_platforms(self.view, repo, digest, &parts)?.is_empty(),
+            has_other_platforms: !others.is_empty(),
+            used_platforms,
             parts,
             is_selected,
             is_watched: is_selected && (!users.is_empty() || is_recent && was_pulled),

@@ -46,7 +46,7 @@ use trow_raft_types::Digest;
 pub use artifact::{compress, decompress};
 pub use error::ScanError;
 use inventory::Inventory;
-pub use names::may_read;
+pub use names::{may_read, pull_name};
 pub use purge::ScanPurge;
 pub use settings::{DatabaseName, Settings};
 

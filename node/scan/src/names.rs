@@ -20,7 +20,7 @@ use crate::{ScanError, Scans};
 const CACHE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the name by which the images of a stored repository are pulled.
-pub(crate) fn pull_name(repo: &RepoName) -> RepoName {
+pub fn pull_name(repo: &RepoName) -> RepoName {
     UpstreamName::from_imported(repo).map_or_else(|| repo.clone(), |name| name.as_stored().clone())
 }
 
@@ -95,27 +95,32 @@ impl Scans {
         self.locate(&repository, &reference).await?.ok_or_else(not_found)
     }
 
-    /// Returns the full reference by which a workload would name an image, and this registry's host in it.
+    /// Returns the full references by which a workload may name an image, each with this registry's host in it.
     ///
     /// # Errors
     /// Fails if the caller may not pull the image, or if it does not exist.
-    pub async fn reference(
+    pub async fn references(
         &self,
         permissions: &Permissions,
         GetScanDecision { name, host, digest, .. }: &GetScanDecision,
-    ) -> Result<(String, Option<String>), ScanError> {
+    ) -> Result<Vec<(String, Option<String>)>, ScanError> {
         self.check_enabled()?;
         let (repository, reference) = self.parse(permissions, name, host.as_deref())?;
         let (path, tag) = (stored_name(&repository), name_tag(name, &reference));
         let pinned = digest.map(|digest| format!("{path}@{digest}"));
         let (_, digest) = self.resolve(permissions, pinned.as_ref().unwrap_or(name), host.as_deref()).await?;
         if let Repository::Upstream(name) = &repository {
-            return Ok((format!("{}/{}{tag}@{digest}", name.host(), name.repo()), None));
+            return Ok(vec![(format!("{}/{}{tag}@{digest}", name.host(), name.repo()), None)]);
         }
         let own = || self.parts.hostnames.iter().chain(host);
         let written = own().find(|own| name.split('/').any(|part| part.eq_ignore_ascii_case(own)));
-        let own = written.or(own().next()).ok_or_else(|| ScanError::Invalid("specify `host`".to_owned()))?;
-        Ok((format!("{own}/{path}{tag}@{digest}"), Some(own.clone())))
+        let hosts = match written {
+            None if !self.parts.hostnames.is_empty() => self.parts.hostnames.iter().collect(),
+            _ => vec![
+                written.or(host.as_ref()).ok_or_else(|| ScanError::Invalid("specify `host`".to_owned()))?,
+            ],
+        };
+        Ok(hosts.into_iter().map(|own| (format!("{own}/{path}{tag}@{digest}"), Some(own.clone()))).collect())
     }
 
     fn parse(

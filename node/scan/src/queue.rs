@@ -153,9 +153,13 @@ pub(crate) fn pending(
     let mut add = |urgency: Urgency, repo: &RepoName, digest, result: &ScanResult, work: Work| {
         if (has_space || result.scan.is_some()) && seen.insert(digest) {
             let has_sbom = work == Work::Rescan;
-            let has_analysis = has_sbom && result.scan.as_ref().is_some_and(|scan| scan.analysis.is_some());
-            // An image that may have stopped the worker must not keep the others waiting.
-            let rank = (result.interruptions > 0, urgency);
+            let has_analysis = has_sbom
+                && result
+                    .scan
+                    .as_ref()
+                    .is_some_and(|scan| scan.analysis.is_some() && scan.scanner == worker.scanner);
+            // An image that may have stopped the worker must not keep equally urgent ones waiting.
+            let rank = (urgency, result.interruptions > 0);
             due.push((rank, QueuedImage { repo: pull_name(repo), digest, has_sbom, has_analysis }));
         }
     };

@@ -48,9 +48,19 @@ pub(crate) struct Scan {
     /// The repository from which the layers were read, if that is known.
     #[serde(default)]
     pub(crate) repo: Option<RepoName>,
+    /// Without `repo`: when a result from that SBOM was stored, if the artifact is a later one.
+    #[serde(default)]
+    pub(crate) stored_at: Option<u64>,
     /// Set if the Java index did not identify every archive.
     #[serde(default)]
     pub(crate) java: Option<UnidentifiedJars>,
+}
+
+impl Scan {
+    /// Returns a time by which the unknown repository of its layers had the manifest.
+    pub(crate) fn read_before(&self, view: &View) -> Result<Option<u64>, StateError> {
+        Ok(self.stored_at.or(view.manifest(&artifact::REPO, &self.artifact)?.map(|row| row.pushed_at)))
+    }
 }
 
 /// The dates that decide whether a newer Java index could identify more archives.
@@ -63,16 +73,9 @@ pub(crate) struct UnidentifiedJars {
 }
 
 impl UnidentifiedJars {
-    /// Returns whether the archives may be newer than the index.
+    /// Returns whether a later index may know the archives. Most images have one that no index knows, so this must end.
     pub(crate) fn may_be_newer(self) -> bool {
-        self.index < self.stored_at
-    }
-
-    /// Most images have an archive that no index knows, so the attempts must end.
-    fn are_due(self, current_index: u64) -> bool {
-        let settled = self.stored_at.saturating_add(JAVA_INDEX_LAG);
-        self.index < current_index
-            && (self.may_be_newer() || self.index < settled && settled <= current_index)
+        self.index < self.stored_at.saturating_add(JAVA_INDEX_LAG)
     }
 }
 
@@ -144,15 +147,25 @@ impl ScanResult {
         match &self.scan {
             _ if self.is_current(worker) => self.needs_sbom(worker).then_some(Work::ReadLayers),
             Some(scan) if scan.scanner == worker.scanner => Some(Work::Rescan),
+            Some(scan) if Some(scan.database) < worker.database && self.has_failed_to_read(worker) => {
+                Some(Work::Rescan)
+            }
             _ => Some(Work::ReadLayers),
         }
+    }
+
+    /// Returns whether the worker's scanner has failed with the layers. It then matches the SBOM of an earlier one.
+    fn has_failed_to_read(&self, worker: &WorkerState) -> bool {
+        let failure = self.failure.as_ref().filter(|failure| !failure.is_rescan);
+        failure.and_then(|it| it.with.as_ref()).is_some_and(|(scanner, _)| *scanner == worker.scanner)
     }
 
     /// Returns whether the worker could find more by reading the layers again.
     pub(crate) fn needs_sbom(&self, worker: &WorkerState) -> bool {
         self.scan.as_ref().zip(worker.java_database).is_some_and(|(scan, index)| {
             worker.database >= Some(scan.database)
-                && (scan.analysis.is_none() || scan.java.is_some_and(|jars| jars.are_due(index)))
+                && (scan.analysis.is_none()
+                    || scan.java.is_some_and(|jars| jars.index < index && jars.may_be_newer()))
         })
     }
 

@@ -20,6 +20,7 @@ use trow_raft_types::command::SCAN_LEVEL;
 use trow_raft_types::{Digest, RecordAudit, RecordChange, RepoName, clock};
 
 use crate::artifact::{compress, decompress};
+use crate::image::Part;
 use crate::pulled::Pulled;
 use crate::records::{DAY, Failure, Scan, ScanRequest, ScanResult, UnidentifiedJars, Work};
 use crate::{ScanError, Scans};
@@ -93,7 +94,8 @@ impl Scans {
         let earlier = check_replaceable(&self.parts.metadata.local(), digest, database)?;
         let has_read_layers = new.is_some();
         let (sbom, analysis, source, java) =
-            match (new, earlier.as_ref().filter(|scan| scan.scanner == scanner)) {
+            match (new, earlier.as_ref().filter(|scan| scan.scanner == scanner || !submission.used_analysis))
+            {
                 (Some(NewSbom { sbom, analysis }), _) => {
                     let stored_at = first_stored(&self.parts.metadata.local(), digest)?;
                     let java = submission
@@ -117,6 +119,10 @@ impl Scans {
             };
         let report_digest = self.store_blob(report_blob).await?;
         let java_gap = java.is_some_and(UnidentifiedJars::may_be_newer).then_some(Gap::UnidentifiedJars);
+        let stored_at = match earlier.as_ref().filter(|_| source.is_none()) {
+            Some(earlier) => earlier.read_before(&self.parts.metadata.local())?,
+            None => None,
+        };
         let scan = Scan {
             artifact: self.store_artifact(&digest, [sbom, report_digest], analysis).await?,
             sbom,
@@ -128,6 +134,7 @@ impl Scans {
             gaps: report.gaps.iter().copied().chain(java_gap).collect(),
             analysis,
             repo: source,
+            stored_at,
             java,
         };
         let event = match earlier.filter(|earlier| earlier.report != scan.report) {
@@ -255,12 +262,18 @@ fn failure(
 ) -> Result<Failure, ScanError> {
     let worker =
         WorkerState { scanner: scanner.to_owned(), database: Some(database), ..WorkerState::default() };
+    // A cached repository that does not share the result had to deliver the layers.
+    let result = if repo.is_cached() && view.manifest(repo, &digest)?.is_some() {
+        Part::new(repo, digest, true).result(view)?
+    } else {
+        ScanResult::of(view, &digest)?
+    };
     Ok(Failure {
         repo: repo.clone(),
         at: clock::now(),
         why: truncate(why, ERROR_MAX).into_owned(),
         attempts: 0,
-        is_rescan: ScanResult::of(view, &digest)?.work(&worker) == Some(Work::Rescan),
+        is_rescan: result.work(&worker) == Some(Work::Rescan),
         with: Some((worker.scanner, database)),
     })
 }

@@ -24,8 +24,23 @@ pub struct ImagesInUse {
     pub present: BTreeMap<Digest, UsedImage>,
     /// The other images, by their reference.
     pub missing: BTreeMap<String, UsedImage>,
+    /// The uses whose digest is known, by the repository and tag that they name.
+    pub named: Vec<NamedUse>,
     /// Whether every image in use is included.
     pub is_complete: bool,
+}
+
+/// The workloads that name an image in the same way, and get the same digest.
+#[derive(Debug)]
+pub struct NamedUse {
+    /// The repository from which they would pull it through this registry.
+    pub repo: RepoName,
+    /// The tag.
+    pub tag: Option<Tag>,
+    /// The digest, which this registry may not have.
+    pub digest: Digest,
+    /// The workloads.
+    pub users: Users,
 }
 
 /// An image and its workloads in all namespaces.
@@ -45,6 +60,22 @@ struct Entry {
     users: Users,
     name: Option<ImageName>,
     repo: Option<RepoName>,
+}
+
+/// What a workload runs or would pull.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Resolved {
+    /// A manifest that this registry has.
+    Present(Digest),
+    /// Another image, with its digest if that is known.
+    Missing(Option<Digest>),
+}
+
+/// What containers with the same repository and tag have started.
+#[derive(Default)]
+struct Started {
+    running: BTreeSet<Resolved>,
+    finished: BTreeSet<Resolved>,
 }
 
 struct Resolver<'v> {
@@ -83,22 +114,29 @@ impl ImagesInUse {
         let resolver = Resolver::new(view, &entries)?;
         let mut all = ImagesInUse { is_complete: !listed.value.is_truncated, ..ImagesInUse::default() };
 
-        // Started containers come first, because they stand in for the templates whose tag is unknown.
+        // Started containers come first, because they show what templates get.
         entries.retain(|entry| !entry.users.is_empty());
         entries.sort_by_key(|entry| entry.image.reported.is_none());
-        let mut started: HashMap<_, BTreeSet<Option<Digest>>> = HashMap::new();
-        for entry in &entries {
-            let digest = resolver.resolve(entry)?;
-            let tagged = entry.repo.as_ref().zip(entry.name.as_ref().and_then(|name| name.tag.as_ref()));
-            let is_pinned = entry.name.as_ref().is_some_and(|name| name.digest.is_some());
-            if entry.image.reported.is_some() && !entry.users.running.is_empty() {
-                started.entry(tagged).or_default().insert(digest);
+        let mut started: HashMap<_, Started> = HashMap::new();
+        for entry @ Entry { image, users, name, repo } in &entries {
+            let pinned = name.as_ref().and_then(|name| name.digest);
+            let resolved = resolver
+                .resolve(entry)?
+                .map_or(Resolved::Missing(image.reported.or(pinned)), Resolved::Present);
+            let mut found = BTreeSet::from([resolved]);
+            if let Some((repo, tag)) = repo.as_ref().zip(name.as_ref().and_then(|name| name.tag.as_ref())) {
+                let started = started.entry((repo, tag)).or_default();
+                match (image.reported, pinned) {
+                    (Some(_), _) if !users.running.is_empty() => drop(started.running.insert(resolved)),
+                    (Some(_), None) => drop(started.finished.insert(resolved)),
+                    (None, None) => {
+                        found = started.for_template(resolved, repo, users);
+                        found.extend(resolver.mounted(entry, repo, tag)?);
+                    }
+                    (_, Some(_)) => {}
+                }
             }
-            let is_unknown_tag = digest.is_none() && entry.image.reported.is_none() && !is_pinned;
-            match started.get(&tagged).filter(|_| is_unknown_tag && tagged.is_some()) {
-                Some(digests) => digests.iter().for_each(|digest| all.add(*digest, entry)),
-                None => all.add(digest, entry),
-            }
+            found.into_iter().for_each(|resolved| all.add(resolved, entry));
         }
         Ok(all)
     }
@@ -115,17 +153,40 @@ impl ImagesInUse {
         Ok(all)
     }
 
-    fn add(&mut self, digest: Option<Digest>, Entry { image, users, name, repo }: &Entry) {
-        let used = match digest {
-            Some(digest) => self.present.entry(digest).or_default(),
-            None => self
-                .missing
-                .entry(name.as_ref().map_or(image.image.clone(), ToString::to_string))
-                .or_default(),
+    fn add(&mut self, resolved: Resolved, Entry { image, users, name, repo }: &Entry) {
+        let (used, digest) = match resolved {
+            Resolved::Present(digest) => (self.present.entry(digest).or_default(), Some(digest)),
+            Resolved::Missing(digest) => {
+                let name = name.as_ref().map_or(image.image.clone(), ToString::to_string);
+                (self.missing.entry(name).or_default(), digest)
+            }
         };
+        let tag = name.as_ref().and_then(|name| name.tag.clone());
         used.users.add(users);
-        used.tags.extend(name.as_ref().and_then(|name| name.tag.clone()));
+        used.tags.extend(tag.clone());
         used.repo.clone_from(repo);
+        self.named.extend(repo.clone().zip(digest).map(|(repo, digest)| NamedUse {
+            repo,
+            tag,
+            digest,
+            users: users.clone(),
+        }));
+    }
+}
+
+impl Started {
+    /// Returns what a template may start. `stored` is the tag's digest in this registry.
+    fn for_template(&self, stored: Resolved, repo: &RepoName, users: &Users) -> BTreeSet<Resolved> {
+        let is_missing = |it: &Resolved| matches!(it, Resolved::Missing(_));
+        // Kubernetes nodes may pull directly from an upstream registry. A cached tag then says nothing.
+        let is_direct = |it: &Resolved| repo.is_cached() && is_missing(it);
+        let mut all = BTreeSet::from([stored]);
+        if self.running.is_empty() && !self.finished.contains(&stored) {
+            all.extend(self.finished.iter().filter(|it| users.may_reuse || is_direct(it)));
+        } else if !self.running.is_empty() && (is_missing(&stored) || self.running.iter().all(is_direct)) {
+            all.clone_from(&self.running);
+        }
+        all
     }
 }
 
@@ -159,25 +220,48 @@ impl<'v> Resolver<'v> {
     }
 
     /// Returns the manifest that the workloads run or would pull, if this registry has it.
-    fn resolve(&self, Entry { image, name, repo, .. }: &Entry) -> Result<Option<Digest>, StateError> {
+    fn resolve(&self, entry @ Entry { image, name, .. }: &Entry) -> Result<Option<Digest>, StateError> {
         let named = name.as_ref().and_then(|name| name.digest);
         for digest in image.reported.into_iter().chain(named) {
             if self.view.has_manifest(&digest)? {
                 return Ok(Some(digest));
             }
         }
-        let (Some(ImageName { path, tag: Some(tag), digest: None, .. }), Some(repo)) = (name, repo) else {
-            return Ok(None);
-        };
-        let mut found = self.tag(repo, tag)?;
-        if found.is_none() && self.unlisted.contains(repo) {
-            found = self.tag(path, tag)?;
-        }
-        let Some((repo, digest)) = found else { return Ok(None) };
+        let Some((repo, digest)) = self.by_tag(entry)? else { return Ok(None) };
         let Some(reported) = image.reported else { return Ok(Some(digest)) };
         // A runtime reports the config's digest for an image that it did not pull.
         let manifests = image::with_descendants(self.view, &repo, [digest])?;
         Ok(manifests.into_iter().find(|(_, row)| row.blobs.contains(&reported)).map(|(digest, _)| digest))
+    }
+
+    /// Returns the digests that a tag has had while a Pod mounts it. Pods report no digest for a volume.
+    fn mounted(&self, entry: &Entry, repo: &RepoName, tag: &Tag) -> Result<Vec<Resolved>, StateError> {
+        let Some(since) = entry.users.mounted_since else { return Ok(Vec::new()) };
+        let stored = self.by_tag(entry)?.map(|(repo, _)| repo);
+        let Some(row) = self.view.tag(stored.as_ref().unwrap_or(repo), tag)? else { return Ok(Vec::new()) };
+        let (mut all, mut replaced_at) = (Vec::new(), row.at);
+        for earlier in &row.history {
+            if replaced_at <= since {
+                break;
+            }
+            all.push(match self.view.has_manifest(&earlier.digest)? {
+                true => Resolved::Present(earlier.digest),
+                false => Resolved::Missing(Some(earlier.digest)),
+            });
+            replaced_at = earlier.at;
+        }
+        Ok(all)
+    }
+
+    /// Like [`Resolver::tag`], for a name without a digest.
+    fn by_tag(&self, Entry { name, repo, .. }: &Entry) -> Result<Option<(RepoName, Digest)>, StateError> {
+        let (Some(ImageName { path, tag: Some(tag), digest: None, .. }), Some(repo)) = (name, repo) else {
+            return Ok(None);
+        };
+        match self.tag(repo, tag)? {
+            None if self.unlisted.contains(repo) => self.tag(path, tag),
+            found => Ok(found),
+        }
     }
 
     /// Returns the stored repository and the manifest that a pull of the tag gets, without asking an upstream.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use trow_api_admin::endpoints::images::ListImageUsers;
 use trow_api_admin::types::images::{ImageWorkload, WorkloadList};
 use trow_api_admin::types::target::Target;
-use trow_api_oci::workloads::{ImagesInUse, repository_of};
+use trow_api_oci::workloads::{ImagesInUse, NamedUse, repository_of};
 use trow_api_policy::retention::running;
 use trow_api_spec::repository_resolver::RepositoryResolver;
 use trow_api_spec::{ImageName, Repository, image};
@@ -13,6 +13,7 @@ use trow_blobs::gc::Settings;
 use trow_blobs::gc::steps::StepRunner;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Reference, RepoName};
+use trow_scan::pull_name;
 
 use super::retention::in_use_tracking;
 use crate::error::AdminError;
@@ -24,14 +25,32 @@ pub(crate) async fn list(
     ListImageUsers { image }: ListImageUsers,
 ) -> Result<WorkloadList, AdminError> {
     let read = move |view: &View| {
-        for target in targets(&image, &resolver) {
-            let manifests = super::target::manifests(&target, view)?;
+        let (targets, in_use) = (targets(&image, &resolver), ImagesInUse::read(view, &resolver)?);
+        let mut stored = None;
+        for target in &targets {
+            let manifests = super::target::manifests(target, view)?;
             if !manifests.is_empty() {
-                let users = users_of(view, &ImagesInUse::read(view, &resolver)?, &target.repo, manifests)?;
-                return Ok(Ok(WorkloadList { running: in_use_tracking(view, settings)?, users }));
+                stored = Some((target, manifests));
+                break;
             }
         }
-        Ok(Err(AdminError::NotFound(format!("no image {image:?} was pushed to this registry or is cached"))))
+        // Workloads may have got another digest for the name, or an image that this registry lacks.
+        let is_meant = |target: &&Target| {
+            stored.as_ref().is_none_or(|(it, _)| pull_name(&it.repo) == pull_name(&target.repo))
+        };
+        let named =
+            in_use.named.iter().filter(|it| targets.iter().filter(is_meant).any(|target| names(it, target)));
+        let named: Vec<&NamedUse> = named.collect();
+        let related = match stored {
+            Some((target, manifests)) => related(view, &target.repo, manifests)?,
+            None if !named.is_empty() => BTreeSet::new(),
+            None => {
+                let why = format!("no image {image:?} was pushed to this registry or is cached");
+                return Ok(Err(AdminError::NotFound(why)));
+            }
+        };
+        let users = users_of(view, &in_use, &related, &named)?;
+        Ok(Ok(WorkloadList { running: in_use_tracking(view, settings)?, users }))
     };
     steps.read(read).await?
 }
@@ -51,16 +70,30 @@ fn targets(text: &str, resolver: &RepositoryResolver) -> Vec<Target> {
     targets
 }
 
-fn users_of(
-    view: &View,
-    in_use: &ImagesInUse,
-    repo: &RepoName,
-    manifests: Vec<Digest>,
-) -> Result<Vec<ImageWorkload>, StateError> {
+fn names(used: &NamedUse, target: &Target) -> bool {
+    used.repo == pull_name(&target.repo)
+        && match &target.reference {
+            Some(Reference::Tag(tag)) => used.tag.as_ref() == Some(tag),
+            Some(Reference::Digest(digest)) => used.digest == *digest,
+            None => true,
+        }
+}
+
+/// Returns the manifests, their platforms, and all indexes with one of those.
+fn related(view: &View, repo: &RepoName, manifests: Vec<Digest>) -> Result<BTreeSet<Digest>, StateError> {
     let mut related = BTreeSet::new();
     for (part, _) in image::with_descendants(view, repo, manifests)? {
         related.extend(running::images_with(view, part)?);
     }
+    Ok(related)
+}
+
+fn users_of(
+    view: &View,
+    in_use: &ImagesInUse,
+    related: &BTreeSet<Digest>,
+    named: &[&NamedUse],
+) -> Result<Vec<ImageWorkload>, StateError> {
     // For each workload and digest, the state that is closest to running.
     let (mut states, time) = (BTreeMap::new(), view.time()?);
     let mut add = |user: &String, digest: Digest, state: (Option<u64>, bool)| {
@@ -68,14 +101,14 @@ fn users_of(
         *known = state.min(*known);
     };
     let users = || related.iter().filter_map(|digest| Some((*digest, &in_use.present.get(digest)?.users)));
-    for (digest, users) in users() {
+    for (digest, users) in users().chain(named.iter().map(|it| (it.digest, &it.users))) {
         users.running.iter().for_each(|user| add(user, digest, (None, false)));
         users.idle.iter().for_each(|user| add(user, digest, (None, true)));
     }
     // Retention also protects the images of deleted workloads, and the earlier digests of a tag.
     let running = users().map(|(_, users)| users).chain(in_use.missing.values().map(|it| &it.users));
     let running: BTreeSet<&String> = running.flat_map(|users| &users.running).collect();
-    for digest in &related {
+    for digest in related {
         for row in view.running(Some(digest))? {
             let gone_ms = row.gone_since.map(|since| time.saturating_sub(since));
             for user in &row.users {

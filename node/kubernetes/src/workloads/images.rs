@@ -31,6 +31,9 @@ pub(super) struct Container {
     pub runs_elsewhere: bool,
     /// Whether a replacement of the Pod would pull the image.
     pub may_pull: bool,
+    /// Whether it accepts the digest that the Kubernetes node already has for the tag.
+    pub may_reuse: bool,
+    pub is_volume: bool,
 }
 
 impl Container {
@@ -72,7 +75,17 @@ pub(super) fn extract(object: &Value) -> Vec<Container> {
                     && container["imagePullPolicy"] != "Never"
                     && container["image"] != PLACEHOLDER;
                 let written = written.unwrap_or_default().to_owned();
-                found.push(Container { image, written, reported, runs, runs_elsewhere, may_pull });
+                let may_reuse = may_reuse(&container["imagePullPolicy"], image.as_ref());
+                found.push(Container {
+                    image,
+                    written,
+                    reported,
+                    runs,
+                    runs_elsewhere,
+                    may_pull,
+                    may_reuse,
+                    is_volume: false,
+                });
             }
         }
         for image in items(&spec["volumes"]).filter_map(|volume| volume.get("image")) {
@@ -83,10 +96,18 @@ pub(super) fn extract(object: &Value) -> Vec<Container> {
                 runs: None,
                 runs_elsewhere: false,
                 may_pull: image["pullPolicy"] != "Never",
+                may_reuse: false,
+                is_volume: true,
             });
         }
     }
     found
+}
+
+/// Returns whether a pull policy is not `Always`, which is the default only for `latest`.
+fn may_reuse(policy: &Value, image: Option<&ImageName>) -> bool {
+    let is_latest = || image.and_then(|it| it.tag.as_ref()).is_none_or(|tag| tag.as_str() == "latest");
+    policy.as_str().map_or_else(|| !is_latest(), |policy| policy != "Always")
 }
 
 /// Returns whether the repository of an image ID differs from the image's.

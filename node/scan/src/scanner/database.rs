@@ -18,6 +18,8 @@ const UNPACKED_MAX: u64 = 8 << 30;
 const METADATA: &str = "metadata.json";
 /// The file with the digest of the manifest that a database came from.
 const ORIGIN: &str = "origin";
+/// The file with the size that the database had when it was installed.
+const SIZE: &str = "size";
 
 /// An empty database makes every image look clean, so a new one must find this vulnerability in this SBOM.
 const KNOWN_VULNERABILITY: &str = "CVE-2021-44228";
@@ -56,7 +58,9 @@ impl Trivy {
     /// Returns the date of the database in use, and the digest of its manifest.
     pub fn database(&self, kind: DatabaseKind) -> Option<(u64, Digest)> {
         let (name, file) = kind.location();
-        let dir = Some(self.dir.cache().join(name)).filter(|dir| dir.join(file).is_file())?;
+        let dir = self.dir.cache().join(name);
+        let installed = fs::read_to_string(dir.join(SIZE)).ok().and_then(|text| text.parse().ok());
+        fs::metadata(dir.join(file)).ok().filter(|it| it.is_file() && Some(it.len()) >= installed)?;
         date(&dir).zip(fs::read_to_string(dir.join(ORIGIN)).ok()?.parse().ok())
     }
 
@@ -102,6 +106,7 @@ impl Trivy {
         let (current, old) = (self.dir.cache().join(name), job.join("old"));
         let switch = || {
             fs::write(new.join(ORIGIN), origin.to_string())?;
+            fs::write(new.join(SIZE), fs::metadata(new.join(file))?.len().to_string())?;
             fs::create_dir_all(&current)?;
             fs::rename(&current, &old)?;
             fs::rename(&new, &current)?;

@@ -50,19 +50,24 @@ impl Filter {
 
     /// Returns the matching packages of a report.
     pub(super) fn apply(&self, json: &[u8]) -> serde_json::Result<Vec<AffectedPackage>> {
+        let versioned = self.package.as_deref().map(versions).unwrap_or_default();
+        let word =
+            versioned.first().map(|(name, _)| *name).or(self.id.as_deref()).or(self.package.as_deref());
+        let word = word.and_then(|word| word.split('/').next());
         // Most reports do not match, and this is much faster than parsing them. JSON escapes nothing in a valid word.
-        if let Some(word) = self.id.as_ref().or(self.package.as_ref())
+        if let Some(word) = word
             && memmem::find(&fold(json), &fold(word.as_bytes())).is_none()
         {
             return Ok(Vec::new());
         }
         let Report { packages, findings, .. } = serde_json::from_slice(json)?;
-        let part = self.package.as_ref().map(|part| fold(part.as_bytes()));
+        let contains =
+            |text: &str, part| memmem::find(&fold(text.as_bytes()), &fold(str::as_bytes(part))).is_some();
         let has_name = |it: &Package| {
             let file = it.path.rsplit('/').next().filter(|file| file.ends_with("ar")).unwrap_or_default();
-            let contains = |part: &[u8], name: &str| memmem::find(&fold(name.as_bytes()), part).is_some();
-            part.as_ref()
-                .is_none_or(|part| [&*it.name, &it.source, file].iter().any(|name| contains(part, name)))
+            let is_named = |part| [&*it.name, &it.source, file].iter().any(|name| contains(name, part));
+            self.package.as_deref().is_none_or(|part| is_named(part) || is_import_path(part, &it.name))
+                || versioned.iter().any(|&(name, version)| is_named(name) && contains(&it.version, version))
         };
         let has_id = |it: &Finding| self.id.as_ref().is_none_or(|id| it.has_id(id));
         let is_wanted = |it: &&Finding| match self.is_either {
@@ -87,6 +92,23 @@ impl Filter {
         };
         Ok(worst.into_iter().map(describe).collect())
     }
+}
+
+/// Returns the ways to read a text such as `xz-5.6.0.tar.gz` or `kafka_2.13:3.6.0` as a name and a dotted version number,
+/// shortest name first.
+fn versions(text: &str) -> Vec<(&str, &str)> {
+    let split = |(at, _): (usize, &str)| {
+        let rest = text[at + 1..].trim_start_matches('v');
+        let version = rest.split(|c: char| !c.is_ascii_digit() && c != '.').next()?.trim_matches('.');
+        (at > 0 && version.contains('.')).then(|| (&text[..at], version))
+    };
+    text.match_indices(['-', '_', ':', '/']).filter_map(split).collect()
+}
+
+/// Returns whether a text is a path below a module, as `golang.org/x/crypto/ssh` is. Go's advisories name these.
+fn is_import_path(text: &str, module: &str) -> bool {
+    text.split_at_checked(module.len())
+        .is_some_and(|(it, rest)| it.eq_ignore_ascii_case(module) && rest.starts_with('/'))
 }
 
 /// Removes the differences between spellings of a name, such as `Typing_Extensions` and `typing-extensions`.
@@ -143,7 +165,8 @@ fn standard_id(text: &str) -> Result<Option<String>, ScanError> {
 /// Returns the part of a package's name that a text asks for. A package URL counts as its name.
 fn package_name(text: &str) -> Result<String, ScanError> {
     if let Some((kind, path)) = text.strip_prefix("pkg:").and_then(|rest| rest.split_once('/')) {
-        let path = path.split(['?', '#']).next().unwrap_or_default().replace("%40", "@");
+        let path = path.split(['?', '#']).next().unwrap_or_default();
+        let path = path.replace("%40", "@").replace("%2b", "+").replace("%2f", "/").replace("%3a", ":");
         let path =
             path.rsplit_once('@').map(|(path, _)| path).filter(|path| !path.is_empty()).unwrap_or(&path);
         // The namespace of these is the distribution.
@@ -161,7 +184,7 @@ fn package_name(text: &str) -> Result<String, ScanError> {
 }
 
 fn word(field: &str, text: &str) -> Result<String, ScanError> {
-    let is_allowed = |byte: u8| byte.is_ascii_graphic() && !b"*?,|\"\\".contains(&byte);
+    let is_allowed = |byte: u8| byte.is_ascii_graphic() && !b"*?%,|\"\\".contains(&byte);
     match (1..=ID_MAX).contains(&text.len()) && text.bytes().all(is_allowed) {
         true => Ok(text.to_owned()),
         false => Err(ScanError::Invalid(format!(
@@ -245,6 +268,47 @@ mod tests {
             ("@babel/core", "@babel/core"),
             ("dsa-5343", ""),
             ("metadata", ""),
+        ] {
+            let found = Filter::new(Some(typed), None).unwrap().apply(&json).unwrap();
+            assert_eq!(
+                Vec::from_iter(found.iter().map(|it| &*it.package.name)).join(" "),
+                expected,
+                "{typed}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_name_may_end_with_a_version_or_a_path_below_the_module() {
+        let package = |name: &str, source: &str, version: &str| Package {
+            name: name.to_owned(),
+            source: source.to_owned(),
+            version: version.to_owned(),
+            ..Package::default()
+        };
+        let packages = vec![
+            package("liblzma5", "xz-utils", "5.6.0-0.2"),
+            package("org.apache:log4j-core", "", "2.14.1"),
+            package("org.apache:log4j-1.2-api", "", "2.17.0"),
+            package("org.apache:kafka_2.13", "", "3.6.0"),
+            package("golang.org/x/net", "", "v0.17.0"),
+            package("libstdc++6", "gcc-12", "12.2.0-14"),
+        ];
+        let json = serde_json::to_vec(&Report { packages, ..Report::default() }).unwrap();
+        for (typed, expected) in [
+            ("xz-5.6.0", "liblzma5"),
+            ("xz-5.6.0.tar.gz", "liblzma5"),
+            ("liblzma5_5.6.0-0.2_amd64.deb", "liblzma5"),
+            ("xz-5.6.1", ""),
+            ("org.apache:log4j-core:2.14.1", "org.apache:log4j-core"),
+            ("log4j-core-2.14.1.jar", "org.apache:log4j-core"),
+            ("log4j-1.2-api", "org.apache:log4j-1.2-api"),
+            ("log4j-1.2-api-2.17.0", "org.apache:log4j-1.2-api"),
+            ("org.apache:kafka_2.13:3.6.0", "org.apache:kafka_2.13"),
+            ("golang.org/x/net/http2", "golang.org/x/net"),
+            ("golang.org/x/network", ""),
+            ("golang.org/x/net:v0.17.0", "golang.org/x/net"),
+            ("pkg:deb/debian/libstdc%2B%2B6@12.2.0", "libstdc++6"),
         ] {
             let found = Filter::new(Some(typed), None).unwrap().apply(&json).unwrap();
             assert_eq!(

@@ -22,6 +22,7 @@ pub(super) struct Candidate {
     pub(super) reports: Vec<Digest>,
     /// Whether a search of running images only mentions it, because no workload will start it.
     pub(super) is_aside: bool,
+    separate_platforms: Vec<String>,
     is_scannable: bool,
     has_old_sbom: bool,
 }
@@ -44,8 +45,12 @@ pub(super) fn candidates(
         }
         let results = image::results(view, &it.parts)?;
         let mut summary = summarize(&results);
-        // The other platforms that workloads are known to run on are listed separately.
-        if it.has_other_platforms && (!only_running || users.platforms.is_empty()) {
+        // The platforms that workloads are known to use are searched separately. A new node pool can add any other.
+        let separate = match only_running {
+            true => it.used_platforms.as_deref(),
+            false => it.has_other_platforms.then_some(&[][..]),
+        };
+        if separate.is_some() {
             summary.only_for =
                 it.parts.iter().flat_map(|part| &part.platform).map(ToString::to_string).collect();
         }
@@ -63,6 +68,7 @@ pub(super) fn candidates(
                 package_count: 0,
             },
             reports: scans().map(|it| it.report).collect(),
+            separate_platforms: separate.into_iter().flatten().map(ToString::to_string).collect(),
             is_aside: only_running && !it.is_running(),
             is_scannable: !it.parts.is_empty(),
             has_old_sbom: scans().any(|it| it.analysis.is_none()),
@@ -127,7 +133,7 @@ impl Candidate {
         }
         if !summary.only_for.is_empty() {
             coverage.with_other_platforms += 1;
-            coverage.platforms.extend(summary.only_for.iter().cloned());
+            coverage.platforms.extend(summary.only_for.iter().chain(&self.separate_platforms).cloned());
             let names = &mut coverage.other_platform_images;
             names.extend((names.len() < NAMES_SHOWN).then(|| image.name()));
         }

@@ -94,3 +94,33 @@ async fn a_copy_of_a_manifest_gets_the_result_only_after_its_repository_has_deli
     node.scanned(private, &["CVE-1"]).await;
     assert_eq!(node.image("alice", &cached, false).await.unwrap().findings.len(), 1);
 }
+
+#[tokio::test]
+async fn a_result_of_an_earlier_version_is_shared_only_with_repositories_that_already_had_the_manifest() {
+    use trow_api_oci::records::Record as _;
+
+    let node = Node::start().await;
+    let digest = node.put("f/example.com/first:1", &image("a")).await;
+    node.put("f/example.com/second:1", &image("a")).await;
+    node.scans.submit("worker", digest, node.submission(&["CVE-1"])).await.unwrap();
+    let key = digest.to_string();
+    let mut stored = crate::records::ScanResult::get(&node.metadata.local(), &key).unwrap().unwrap();
+    stored.value.scan.as_mut().unwrap().repo = None;
+    node.commit(Command::ChangeRecords {
+        changes: vec![stored.value.put(&key, stored.revision)],
+        audit: None,
+    })
+    .await;
+    let stored_at = clock::now();
+    while clock::now() == stored_at {
+        tokio::task::yield_now().await;
+    }
+    node.put("f/example.com/later:1", &image("a")).await;
+    for ids in [&["CVE-1"][..], &["CVE-1", "CVE-2"]] {
+        node.scans.submit("worker", digest, Submission { sbom: None, ..node.submission(ids) }).await.unwrap();
+        for (name, expected) in [("first", ids.len()), ("second", ids.len()), ("later", 0)] {
+            let scan = node.image("alice", &format!("example.com/{name}@{digest}"), false).await.unwrap();
+            assert_eq!(scan.findings.len(), expected, "{name}");
+        }
+    }
+}

@@ -120,10 +120,14 @@ async fn a_request_lasts_only_as_long_as_its_image() {
 }
 
 #[tokio::test]
-async fn an_image_that_stops_the_worker_goes_last_and_then_fails() {
+async fn an_image_that_stops_the_worker_goes_behind_equally_urgent_ones_and_then_fails() {
     let node = Node::start().await;
     let [small, large] = [node.put("a/app:1", &image("a")).await, node.put("a/app:2", &image("b")).await];
-    node.image("alice", "a/app:2", true).await.unwrap();
+    node.put("a/backlog:1", &image("c")).await;
+    for name in ["a/app:2", "a/app:1"] {
+        node.image("alice", name, true).await.unwrap();
+    }
+    let backlog = (digest(&image("c")), false);
     let restart = async || {
         let (state, scanning) =
             (node.worker(node.database), ScanInProgress { repo: repo("a/app"), digest: large });
@@ -133,10 +137,9 @@ async fn an_image_that_stops_the_worker_goes_last_and_then_fails() {
         );
         node.poll(Poll { state, scanning: None, is_first: true }).await
     };
-    assert_eq!(node.queue().await, [large, small]);
-    assert_eq!(restart().await, [(small, false), (large, false)]);
+    assert_eq!(restart().await, [(small, false), (large, false), backlog]);
     assert!(!node.image("alice", "a/app:2", false).await.unwrap().summary.has_failed);
-    assert_eq!(restart().await, [(small, false)]);
+    assert_eq!(restart().await, [(small, false), backlog]);
     let status = node.fresh().await.status(permissions("root")).await.unwrap();
     assert!(status.failures[0].why.contains("stopped 2 times"), "{status:?}");
 }
@@ -154,6 +157,7 @@ async fn a_result_without_an_analysis_is_rescanned_first_even_if_its_layers_are_
     let earlier_worker = WorkerState { java_database: None, ..node.worker(node.database) };
     assert_eq!(node.poll(Poll { state: earlier_worker, ..Poll::default() }).await, []);
     assert_eq!(node.queue_for("1", node.database).await, [(watched, false), (unwatched, false)]);
+    assert_eq!(node.image("alice", "a/app:1", false).await.unwrap().summary.gaps, [Gap::SbomOnly]);
 
     node.scanned(unwatched, &[]).await;
     let failure =
@@ -166,7 +170,7 @@ async fn a_result_without_an_analysis_is_rescanned_first_even_if_its_layers_are_
 }
 
 #[tokio::test]
-async fn unidentified_jars_are_a_gap_until_a_newer_index_was_tried_and_are_tried_once_more_after_a_week() {
+async fn unidentified_jars_are_a_gap_and_are_tried_with_each_index_for_a_week() {
     let node = Node::start().await;
     let digest = node.put("a/app:1", &image("a")).await;
     let (now, mut is_due, mut has_gap) = (clock::now(), Vec::new(), Vec::new());
@@ -182,8 +186,8 @@ async fn unidentified_jars_are_a_gap_until_a_newer_index_was_tried_and_are_tried
             node.image("alice", "a/app:1", false).await.unwrap().summary.gaps == [Gap::UnidentifiedJars],
         );
     }
-    assert_eq!(is_due, [true, false, true, true, false, true, false]);
-    assert_eq!(has_gap, [true, true, true, false, false, false, false]);
+    assert_eq!(is_due, [true, false, true, true, true, true, false]);
+    assert_eq!(has_gap, [true, true, true, true, true, false, false]);
 }
 
 #[tokio::test]
@@ -211,4 +215,44 @@ async fn a_cached_image_is_watched_only_once_it_was_pulled_or_runs() {
     node.commit(Command::ChangeRecords { changes: Vec::from_iter(record), audit: None }).await;
     node.run(running, "Pod shop/web").await;
     assert_eq!(node.queue().await, [running, pulled]);
+}
+
+#[tokio::test]
+async fn a_new_scanner_that_cannot_read_the_layers_matches_the_earlier_sbom() {
+    let node = Node::start().await;
+    let (digest, database) = (node.put("a/app:1", &image("a")).await, node.database + 1);
+    node.scanned(digest, &[]).await;
+    assert_eq!(node.queue_for("2", database).await, [(digest, false)]);
+    let rescan = Submission {
+        scanner: "2".into(),
+        database,
+        sbom: None,
+        used_analysis: false,
+        ..node.submission(&["CVE-1"])
+    };
+    let failure = Submission { report: None, error: Some("gone".into()), ..rescan.clone() };
+    node.scans.submit("worker", digest, failure).await.unwrap();
+    assert_eq!(node.queue_for("2", database).await, [(digest, true)]);
+
+    node.scans.submit("worker", digest, rescan).await.unwrap();
+    let scan = node.image("alice", "a/app:1", false).await.unwrap();
+    assert_eq!((scan.findings.len(), scan.summary.gaps), (1, vec![Gap::SbomOnly]));
+    assert_eq!(node.queue_for("2", database).await, [(digest, false)]);
+}
+
+#[tokio::test]
+async fn a_cached_copy_without_blobs_does_not_stop_the_rescans_of_a_pushed_image() {
+    let node = Node::start().await;
+    let digest = node.put("a/app:1", &image("a")).await;
+    node.scanned(digest, &[]).await;
+    node.run(digest, "Pod shop/web").await;
+    node.put("f/example.com/app:1", &image("a")).await;
+    assert_eq!(node.queue().await, []);
+
+    node.add_workload("Pod shop/copy", "example.com/app:1", Some(digest), &[]).await;
+    let (repo, database) = (repo("f/example.com/app"), node.database + 1);
+    let failure =
+        Submission { repo, database, report: None, error: Some("gone".into()), ..node.submission(&[]) };
+    node.scans.submit("worker", digest, failure).await.unwrap();
+    assert_eq!(node.queue_for("1", database).await, [(digest, true)]);
 }

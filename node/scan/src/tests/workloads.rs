@@ -93,7 +93,8 @@ async fn another_platform_that_a_workload_runs_on_is_scanned_or_named() {
     node.scanned(amd, &[]).await;
     node.add_workload("Pod shop/web", "trow.test/a/app:1", Some(root), &["linux/amd64"]).await;
     let (_, coverage) = search(&node, "root", running()).await;
-    assert_eq!((coverage.images, coverage.searched, coverage.with_other_platforms), (1, 1, 0));
+    assert_eq!((coverage.images, coverage.searched), (1, 1));
+    assert_eq!(coverage.other_platform_images, ["a/app:1"]);
 
     node.add_workload("Pod shop/web", "trow.test/a/app:1", Some(root), &["linux/arm64", "linux/s390x"]).await;
     let (name, coverage) = (format!("a/app@{arm}"), search(&node, "root", running()).await.1);
@@ -164,4 +165,60 @@ async fn only_an_image_that_has_started_in_the_namespace_counts_as_a_replacement
         }
     }
     assert_eq!(search(&node, "root", running()).await.1.images, 0);
+}
+
+#[tokio::test]
+async fn a_template_also_counts_for_the_digest_of_its_last_run_if_its_node_may_reuse_that() {
+    let node = Node::start().await;
+    let old = node.put("a/app:prod", &image("old")).await;
+    node.scanned(old, &["CVE-1"]).await;
+    let fixed = node.put("a/app:prod", &image("fixed")).await;
+    node.add_workload("CronJob shop/report", "trow.test/a/app:prod", None, &[]).await;
+    node.add_workload("OldPod shop/report-1", "trow.test/a/app:prod", Some(old), &[]).await;
+    assert!(search(&node, "root", running()).await.0.is_empty());
+    node.change_workloads(|all| all.values_mut().for_each(|users| users.may_reuse = true)).await;
+    assert_eq!(search(&node, "root", running()).await.0[0].workloads, ["CronJob shop/report"]);
+    node.add_workload("OldPod shop/report-2", "trow.test/a/app:prod", Some(fixed), &[]).await;
+    assert!(search(&node, "root", running()).await.0.is_empty());
+}
+
+#[tokio::test]
+async fn a_cached_tag_does_not_stand_for_a_template_whose_pods_pulled_something_else() {
+    let node = Node::start().await;
+    for (tag, ids, pod) in [("1", &["CVE-1"][..], "Pod shop/db"), ("2", &[], "OldPod shop/db")] {
+        let name = format!("example.com/db:{tag}");
+        node.scanned(node.put(&format!("f/{name}"), &image(tag)).await, ids).await;
+        node.add_workload(&format!("Template shop/{tag}"), &name, None, &[]).await;
+        node.add_workload(pod, &name, Some(Digest::sha256(b"newer")), &[]).await;
+    }
+    let (images, coverage) = search(&node, "root", running()).await;
+    let expected = [
+        ("example.com/db:1", UnsearchedReason::Missing, 2),
+        ("example.com/db:2", UnsearchedReason::Missing, 1),
+    ];
+    assert_eq!((images.len(), unsearched(&coverage)), (0, expected.to_vec()));
+}
+
+#[tokio::test]
+async fn a_volume_counts_for_every_digest_that_its_tag_has_had_since_the_pod_was_created() {
+    let node = Node::start().await;
+    node.scanned(node.put("a/app:1", &image("old")).await, &["CVE-1"]).await;
+    node.put("a/app:1", &image("fixed")).await;
+    node.add_workload("Pod shop/web", "trow.test/a/app:1", None, &[]).await;
+    for (since, expected) in [(clock::now() - 60_000, 1), (clock::now(), 0)] {
+        node.change_workloads(|all| all.values_mut().for_each(|users| users.mounted_since = Some(since)))
+            .await;
+        assert_eq!(search(&node, "root", running()).await.0.len(), expected);
+    }
+}
+
+#[tokio::test]
+async fn an_index_counts_as_a_replacement_if_a_runtime_reports_one_of_its_scanned_manifests() {
+    let node = Node::start().await;
+    let [ran, other] = ["ran", "other"].map(image);
+    let started = node.put("a/app", &ran).await;
+    node.put("a/app", &other).await;
+    let root = node.put("a/app:1", &index(&[(&ran, "linux/amd64"), (&other, "")])).await;
+    node.run(started, "Pod shop/db-0").await;
+    assert_eq!(node.scans.has_run("shop", root).await, Ok(true));
 }
