@@ -63,7 +63,9 @@ fn targets(text: &str, resolver: &RepositoryResolver) -> Vec<Target> {
             Some(Repository::Upstream(name)) => [name.imported(), Some(name.as_stored().clone())],
             _ => [None, None],
         };
-        let reference = name.digest.map(Reference::Digest).or(name.tag.map(Reference::Tag));
+        // A name without a tag means the whole repository, and not `latest`.
+        let tag = name.tag.filter(|tag| text.ends_with(&format!(":{tag}")));
+        let reference = name.digest.map(Reference::Digest).or(tag.map(Reference::Tag));
         let repos = upstream.into_iter().flatten().chain([name.path]);
         targets.extend(repos.map(|repo| Target { repo, reference: reference.clone() }));
     }
