@@ -18,10 +18,12 @@ async fn a_departed_node_with_the_only_replicas_stays_a_member_and_its_volume_is
     eventually("it is healthy", async || status(dir, &places[0]).await["verdict"]["severity"] == "healthy")
         .await;
     let blobs: Vec<Vec<u8>> = (0..30).map(|byte| vec![byte; 100_000]).collect();
-    let url = |path: &str| format!("http://{}/v2/app/blobs/{path}", places[0].client);
+    let url = |ordinal: usize, path: &str| format!("http://{}/v2/app/blobs/{path}", places[ordinal].client);
+    // A node that has not heard from its peers yet stores their blobs itself, which could leave the third without any.
+    eventually("the third is ready", async || is_ready(&places[2]).await).await;
     for blob in &blobs {
         let push =
-            client().post(url(&format!("uploads/?digest={}", Digest::sha256(blob)))).body(blob.clone());
+            client().post(url(2, &format!("uploads/?digest={}", Digest::sha256(blob)))).body(blob.clone());
         assert_eq!(push.basic_auth("admin", Some(token(dir))).send().await.unwrap().status(), 201);
     }
 
@@ -42,7 +44,7 @@ async fn a_departed_node_with_the_only_replicas_stays_a_member_and_its_volume_is
     let _third = Pod::start(&api, dir, &places, 2);
     for blob in &blobs {
         eventually("the blob is served", async || {
-            let pull = client().get(url(&Digest::sha256(blob).to_string()));
+            let pull = client().get(url(0, &Digest::sha256(blob).to_string()));
             let response = pull.basic_auth("admin", Some(token(dir))).send().await.unwrap();
             response.bytes().await.is_ok_and(|bytes| bytes == *blob)
         })
