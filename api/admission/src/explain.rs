@@ -166,7 +166,7 @@ impl Explainer {
             )
         });
         let untracked = !policy.vulnerability_controllers().is_empty()
-            && workloads::started_in(&self.evaluator.sources.metadata.local(), "")?.is_none();
+            && !workloads::are_recorded(&self.evaluator.sources.metadata.local())?;
         about_names.extend(untracked.then(|| {
             "vulnerabilityControllers has no effect until running images are tracked: set retention.running = true".to_owned()
         }));

@@ -9,7 +9,8 @@ mod resolve;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use trow_api_spec::ImageName;
+use trow_api_spec::repository_resolver::RepositoryResolver;
+use trow_api_spec::{ImageName, Repository};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, RecordClass, RecordKind};
 
@@ -43,7 +44,7 @@ pub struct Users {
     pub has_more: bool,
     /// The platforms of the running workloads, as `os/architecture`. Empty if they are unknown.
     pub platforms: BTreeSet<String>,
-    /// Whether a running workload accepts the digest that its Kubernetes node already has for the tag.
+    /// Whether a Job or CronJob accepts the digest that its Kubernetes node already has for the tag.
     pub may_reuse: bool,
     /// When the oldest running Pod with the image as a volume was created, in milliseconds since the Unix epoch.
     pub mounted_since: Option<u64>,
@@ -56,6 +57,8 @@ struct StoredUse {
     users: Users,
     /// The cluster time at which the last workload was deleted.
     gone_since: Option<u64>,
+    /// The log index at which the record was created.
+    first_seen: u64,
     #[serde(flatten)]
     unknown: UnknownFields,
 }
@@ -111,22 +114,50 @@ impl Users {
     }
 }
 
+/// Returns whether the leader has stored a list.
+///
+/// # Errors
+/// Fails if the metadata store cannot be read.
+pub fn are_recorded(view: &View) -> Result<bool, StateError> {
+    Ok(Listed::get(view, "")?.is_some())
+}
+
 /// Returns the digests with which containers have started in a namespace, if their Pods exist or did so within the
 /// last 14 days. Returns `None` if workloads are not tracked.
 ///
 /// # Errors
 /// Fails if the metadata store cannot be read.
-pub fn started_in(view: &View, namespace: &str) -> Result<Option<BTreeSet<Digest>>, StateError> {
-    if Listed::get(view, "")?.is_none() {
+pub fn started_in(
+    view: &View,
+    names: &RepositoryResolver,
+    namespace: &str,
+) -> Result<Option<BTreeSet<Digest>>, StateError> {
+    if !are_recorded(view)? {
         return Ok(None);
     }
-    let mut digests = BTreeSet::new();
-    view.scan_records(StoredUse::KIND, &format!("{namespace} "), &mut |key, _| {
-        if let Some(ImageUse { reported: Some(reported), image, .. }) = ImageUse::from_key(key) {
-            digests.insert(reported);
-            digests.extend(image.parse::<ImageName>().ok().and_then(|name| name.digest));
-        }
-        Ok(())
+    let (mut digests, mut uses) = (BTreeSet::new(), Vec::new());
+    StoredUse::scan_prefix(view, &format!("{namespace} "), |key, stored| {
+        uses.extend(ImageUse::from_key(key).zip(Some(stored.value.first_seen)));
     })?;
+    for (ImageUse { reported, image, .. }, first_seen) in uses {
+        let Some(reported) = reported else { continue };
+        digests.insert(reported);
+        let Ok(name) = image.parse::<ImageName>() else { continue };
+        digests.extend(name.digest);
+        // A runtime may report the manifest of its platform. The Pod got the index if the tag has not moved since.
+        let Some(tag) = name.tag.as_ref().filter(|_| name.digest.is_none()) else { continue };
+        let repos = match repository_of(names, &[], &name) {
+            Some(Repository::Local(repo)) => [None, Some(repo)],
+            Some(Repository::Upstream(name)) => [name.imported(), Some(name.as_stored().clone())],
+            None => continue,
+        };
+        for repo in repos.into_iter().flatten() {
+            if let Some(row) = view.tag(&repo, tag)?.filter(|row| row.revision <= first_seen)
+                && view.parents(&repo, &reported)?.contains(&row.digest)
+            {
+                digests.insert(row.digest);
+            }
+        }
+    }
     Ok(Some(digests))
 }

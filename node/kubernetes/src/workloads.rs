@@ -113,7 +113,7 @@ impl WorkloadWatch {
     pub fn listing(&self) -> Option<Listing> {
         let nodes = current(&self.nodes).map(|nodes| platforms::Nodes::new(nodes.by_name.clone()));
         let mut listing = Listing::new();
-        for kind in &self.kinds {
+        for ((group, _), kind) in KINDS.iter().zip(&self.kinds) {
             let objects = current(kind)?;
             let newest = lifecycle::newest_revisions(objects.by_name.values().map(|it| &it.lifecycle));
             for (name, Workload { namespace, containers, placement, lifecycle, created }) in &objects.by_name
@@ -131,7 +131,7 @@ impl WorkloadWatch {
                     let users = listing.entry(image).or_default();
                     if will_start { &mut users.running } else { &mut users.idle }.insert(name.clone());
                     users.platforms.extend(platforms.iter().flatten().cloned());
-                    users.may_reuse |= will_start && *may_reuse;
+                    users.may_reuse |= will_start && *may_reuse && *group == "batch";
                     let mounted = created.filter(|_| will_start && *is_volume);
                     users.mounted_since = users.mounted_since.into_iter().chain(mounted).min();
                 }

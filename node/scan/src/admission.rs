@@ -15,6 +15,7 @@ use trow_api_policy::image_policy::{ScanOutcome, ScanRequirement};
 use trow_api_policy::retention::running;
 use trow_api_policy::vulnerability::Report;
 use trow_api_spec::Repository;
+use trow_api_spec::repository_resolver::RepositoryResolver;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Reference, RepoName, clock};
 
@@ -137,15 +138,16 @@ impl Scans {
     }
 }
 
-/// Returns whether containers have started in the namespace with this digest, or with a manifest that is scanned for
-/// it. A runtime may also report another index, which counts if it has all those manifests. Blocks.
+/// Returns whether containers have started in the namespace with this digest, or with all the manifests that are scanned
+/// for it. A runtime may report one of those, or another index that lists them. Blocks.
 fn has_run(
     view: &View,
+    names: &RepositoryResolver,
     platforms: &[Platform],
     namespace: &str,
     digest: Digest,
 ) -> Result<Option<bool>, StateError> {
-    let Some(started) = workloads::started_in(view, namespace)? else { return Ok(None) };
+    let Some(started) = workloads::started_in(view, names, namespace)? else { return Ok(None) };
     let parts_of = |digest: Digest| {
         let mut all = BTreeSet::new();
         for repo in view.repos_with_manifest(&digest)? {
@@ -157,9 +159,6 @@ fn has_run(
         return Ok(Some(true));
     }
     let parts = parts_of(digest)?;
-    if !parts.is_disjoint(&started) {
-        return Ok(Some(true));
-    }
     for part in &parts {
         let mut has_run = false;
         for image in running::images_with(view, *part)?.intersection(&started) {
@@ -179,8 +178,11 @@ impl ScanResults for Scans {
     }
 
     async fn has_run(&self, namespace: &str, digest: Digest) -> Result<bool, String> {
-        let namespace = namespace.to_owned();
-        match self.read(move |view, settings| has_run(view, &settings.platforms, &namespace, digest)).await {
+        let (namespace, names) = (namespace.to_owned(), self.parts.resolver.clone());
+        match self
+            .read(move |view, settings| has_run(view, &names, &settings.platforms, &namespace, digest))
+            .await
+        {
             Ok(Some(has_run)) => Ok(has_run),
             Ok(None) => Err("running images are not tracked: set retention.running = true".to_owned()),
             Err(error) => Err(error.to_string()),

@@ -175,6 +175,7 @@ impl Part {
         }
         let is_source = || match &scan.repo {
             Some(source) => Ok::<_, StateError>(*source == pull_name(&self.repo)),
+            None if view.repos_with_manifest(&self.digest)?.iter().any(|it| !it.is_cached()) => Ok(false),
             None => {
                 let since = view.manifest(&self.repo, &self.digest)?.map(|row| row.pushed_at);
                 Ok(since.is_some() && since <= scan.read_before(view)?)

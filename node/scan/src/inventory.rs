@@ -217,10 +217,18 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Returns whether the workloads of a manifest name another repository, and it was pushed to one.
+    fn is_selected(&self, repo: &RepoName) -> bool {
+        self.settings.repos.iter().any(|pattern| pattern.matches(pull_name(repo).as_str()))
+    }
+
+    /// Returns whether the workloads of a manifest name another repository, and it was pushed to a selected one.
     fn runs_from_elsewhere(&self, repo: &RepoName, digest: &Digest) -> Result<bool, StateError> {
         Ok(self.in_use.present.get(digest).is_some_and(|used| used.repo.as_ref() != Some(repo))
-            && self.view.repos_with_manifest(digest)?.iter().any(|it| !it.is_cached()))
+            && self
+                .view
+                .repos_with_manifest(digest)?
+                .iter()
+                .any(|it| !it.is_cached() && self.is_selected(it)))
     }
 
     fn add(
@@ -254,7 +262,7 @@ impl Reader<'_> {
             |child: &Digest| self.in_use.present.get(child).is_some_and(|it| !it.users.running.is_empty());
         let used = others.iter().filter(|(child, _)| runs(child)).map(|(_, platform)| platform.clone());
         let used_platforms = Some(Vec::from_iter(used)).filter(|used| used.len() < others.len());
-        let is_selected = self.settings.repos.iter().any(|pattern| pattern.matches(name.as_str()));
+        let is_selected = self.is_selected(repo);
         self.listed.extend(manifests.into_iter().map(|manifest| (repo.clone(), manifest)));
         self.images.push(Image {
             repo: repo.clone(),

@@ -58,7 +58,8 @@ fn changes(view: &View, listing: Option<Listing>, limit: usize) -> Result<Vec<Re
         users.has_more = truncate(&mut users.running) | truncate(&mut users.idle);
         let Stored { revision, value: old } = known.remove(&key).unwrap_or_default();
         if revision == 0 || old.users != users {
-            changes.push(StoredUse { users, gone_since: None, ..old }.put(&key, revision));
+            let first_seen = if revision == 0 { view.applied()? } else { old.first_seen };
+            changes.push(StoredUse { users, gone_since: None, first_seen, ..old }.put(&key, revision));
         }
     }
     for (key, Stored { revision, value }) in known {

@@ -1,18 +1,17 @@
 //! Resolves the stored references to the manifests that this registry has.
 
-use std::cell::OnceCell;
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+mod lookup;
 
-use trow_api_policy::image_policy::Policy;
-use trow_api_spec::image::{self, imported};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
 use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
 use trow_api_spec::{ImageName, Repository, UpstreamName};
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{Digest, Reference, RepoName, Tag, clock};
+use trow_raft_types::{Digest, RepoName, Tag};
 
 use super::{ImageUse, Listed, StoredUse, Users};
-use crate::cooldown::{Consumer, Releases, image_name};
 use crate::records::Record as _;
+use lookup::Resolver;
 
 /// The number of workloads at which retention's list truncates its entries.
 const RETENTION_USERS_MAX: usize = 10;
@@ -73,17 +72,10 @@ enum Resolved {
 
 /// What containers with the same repository and tag have started.
 #[derive(Default)]
-struct Started {
+struct Started<'e> {
     running: BTreeSet<Resolved>,
-    finished: BTreeSet<Resolved>,
-}
-
-struct Resolver<'v> {
-    view: &'v View,
-    /// The repositories whose Pods have run a manifest of the pushed repository with the same path. Their hosts are
-    /// probably addresses of this registry that are not in `server.hostnames`.
-    unlisted: HashSet<RepoName>,
-    policy: OnceCell<Option<Policy>>,
+    /// By namespace.
+    finished: HashMap<&'e str, BTreeSet<Resolved>>,
 }
 
 /// Returns the repository that an image's name refers to. A name that starts with `f/<host>/` counts under any host,
@@ -117,7 +109,7 @@ impl ImagesInUse {
         // Started containers come first, because they show what templates get.
         entries.retain(|entry| !entry.users.is_empty());
         entries.sort_by_key(|entry| entry.image.reported.is_none());
-        let mut started: HashMap<_, Started> = HashMap::new();
+        let mut started: HashMap<_, Started<'_>> = HashMap::new();
         for entry @ Entry { image, users, name, repo } in &entries {
             let pinned = name.as_ref().and_then(|name| name.digest);
             let resolved = resolver
@@ -127,10 +119,15 @@ impl ImagesInUse {
             if let Some((repo, tag)) = repo.as_ref().zip(name.as_ref().and_then(|name| name.tag.as_ref())) {
                 let started = started.entry((repo, tag)).or_default();
                 match (image.reported, pinned) {
-                    (Some(_), _) if !users.running.is_empty() => drop(started.running.insert(resolved)),
-                    (Some(_), None) => drop(started.finished.insert(resolved)),
+                    (Some(_), _) if !users.running.is_empty() => {
+                        started.running.insert(resolved);
+                    }
+                    (Some(_), None) => {
+                        started.finished.entry(&image.namespace).or_default().insert(resolved);
+                    }
                     (None, None) => {
-                        found = started.for_template(resolved, repo, users);
+                        found = started.for_template(resolved, repo, entry);
+                        found.extend(resolver.in_namespace(&image.namespace, repo, tag)?);
                         found.extend(resolver.mounted(entry, repo, tag)?);
                     }
                     (_, Some(_)) => {}
@@ -174,17 +171,18 @@ impl ImagesInUse {
     }
 }
 
-impl Started {
+impl Started<'_> {
     /// Returns what a template may start. `stored` is the tag's digest in this registry.
-    fn for_template(&self, stored: Resolved, repo: &RepoName, users: &Users) -> BTreeSet<Resolved> {
+    fn for_template(&self, stored: Resolved, repo: &RepoName, entry: &Entry) -> BTreeSet<Resolved> {
         let is_missing = |it: &Resolved| matches!(it, Resolved::Missing(_));
         // Kubernetes nodes may pull directly from an upstream registry. A cached tag then says nothing.
         let is_direct = |it: &Resolved| repo.is_cached() && is_missing(it);
-        let mut all = BTreeSet::from([stored]);
-        if self.running.is_empty() && !self.finished.contains(&stored) {
-            all.extend(self.finished.iter().filter(|it| users.may_reuse || is_direct(it)));
-        } else if !self.running.is_empty() && (is_missing(&stored) || self.running.iter().all(is_direct)) {
-            all.clone_from(&self.running);
+        let follows_pods =
+            !self.running.is_empty() && (is_missing(&stored) || self.running.iter().all(is_direct));
+        let mut all = if follows_pods { self.running.clone() } else { BTreeSet::from([stored]) };
+        if let Some(finished) = self.finished.get(&*entry.image.namespace) {
+            let is_unconfirmed = self.running.is_empty() && !finished.contains(&stored);
+            all.extend(finished.iter().filter(|it| entry.users.may_reuse || is_unconfirmed && is_direct(it)));
         }
         all
     }
@@ -204,93 +202,4 @@ fn entries(view: &View, resolver: &RepositoryResolver) -> Result<Vec<Entry>, Sta
         }));
     })?;
     Ok(entries)
-}
-
-impl<'v> Resolver<'v> {
-    fn new(view: &'v View, entries: &[Entry]) -> Result<Resolver<'v>, StateError> {
-        let mut unlisted = HashSet::new();
-        for Entry { image, name, repo, .. } in entries {
-            if let (Some(reported), Some(name), Some(repo)) = (image.reported, name, repo)
-                && view.manifest(&name.path, &reported)?.is_some()
-            {
-                unlisted.insert(repo.clone());
-            }
-        }
-        Ok(Resolver { view, unlisted, policy: OnceCell::new() })
-    }
-
-    /// Returns the manifest that the workloads run or would pull, if this registry has it.
-    fn resolve(&self, entry @ Entry { image, name, .. }: &Entry) -> Result<Option<Digest>, StateError> {
-        let named = name.as_ref().and_then(|name| name.digest);
-        for digest in image.reported.into_iter().chain(named) {
-            if self.view.has_manifest(&digest)? {
-                return Ok(Some(digest));
-            }
-        }
-        let Some((repo, digest)) = self.by_tag(entry)? else { return Ok(None) };
-        let Some(reported) = image.reported else { return Ok(Some(digest)) };
-        // A runtime reports the config's digest for an image that it did not pull.
-        let manifests = image::with_descendants(self.view, &repo, [digest])?;
-        Ok(manifests.into_iter().find(|(_, row)| row.blobs.contains(&reported)).map(|(digest, _)| digest))
-    }
-
-    /// Returns the digests that a tag has had while a Pod mounts it. Pods report no digest for a volume.
-    fn mounted(&self, entry: &Entry, repo: &RepoName, tag: &Tag) -> Result<Vec<Resolved>, StateError> {
-        let Some(since) = entry.users.mounted_since else { return Ok(Vec::new()) };
-        let stored = self.by_tag(entry)?.map(|(repo, _)| repo);
-        let Some(row) = self.view.tag(stored.as_ref().unwrap_or(repo), tag)? else { return Ok(Vec::new()) };
-        let (mut all, mut replaced_at) = (Vec::new(), row.at);
-        for earlier in &row.history {
-            if replaced_at <= since {
-                break;
-            }
-            all.push(match self.view.has_manifest(&earlier.digest)? {
-                true => Resolved::Present(earlier.digest),
-                false => Resolved::Missing(Some(earlier.digest)),
-            });
-            replaced_at = earlier.at;
-        }
-        Ok(all)
-    }
-
-    /// Like [`Resolver::tag`], for a name without a digest.
-    fn by_tag(&self, Entry { name, repo, .. }: &Entry) -> Result<Option<(RepoName, Digest)>, StateError> {
-        let (Some(ImageName { path, tag: Some(tag), digest: None, .. }), Some(repo)) = (name, repo) else {
-            return Ok(None);
-        };
-        match self.tag(repo, tag)? {
-            None if self.unlisted.contains(repo) => self.tag(path, tag),
-            found => Ok(found),
-        }
-    }
-
-    /// Returns the stored repository and the manifest that a pull of the tag gets, without asking an upstream.
-    fn tag(&self, repo: &RepoName, tag: &Tag) -> Result<Option<(RepoName, Digest)>, StateError> {
-        let reference = Reference::Tag(tag.clone());
-        if let Some(name) = UpstreamName::from_stored(repo) {
-            if let Some(found) = imported::find(self.view, &name, &reference)? {
-                return Ok(Some(found));
-            }
-            if let Some(digest) = self.old_enough(&name, tag)? {
-                return Ok(self.view.has_manifest(&digest)?.then(|| (repo.clone(), digest)));
-            }
-        }
-        Ok(image::resolve(self.view, repo, &reference)?.map(|digest| (repo.clone(), digest)))
-    }
-
-    /// Returns the digest that a minimum release age selects for the tag, if there is a choice.
-    fn old_enough(&self, name: &UpstreamName, tag: &Tag) -> Result<Option<Digest>, StateError> {
-        let releases = Releases { view: self.view, name, now: clock::now() };
-        if releases.history(tag)?.value.digests.len() < 2 {
-            return Ok(None);
-        }
-        let parse = || Policy::parse(&String::from_utf8_lossy(&self.view.policy().ok()??.document)).ok();
-        let image = image_name(name, &Reference::Tag(tag.clone()));
-        match self.policy.get_or_init(parse).as_ref().map(|policy| policy.release_age_for_pulls(&image)) {
-            Some(minimum) if !minimum.is_zero() => {
-                Ok(releases.resolve(tag, Consumer::Pulls(tag), minimum, &[])?.chosen.map(|age| age.digest))
-            }
-            _ => Ok(None),
-        }
-    }
 }

@@ -35,12 +35,8 @@ pub(crate) async fn list(
             }
         }
         // Workloads may have got another digest for the name, or an image that this registry lacks.
-        let is_meant = |target: &&Target| {
-            stored.as_ref().is_none_or(|(it, _)| pull_name(&it.repo) == pull_name(&target.repo))
-        };
         let named =
-            in_use.named.iter().filter(|it| targets.iter().filter(is_meant).any(|target| names(it, target)));
-        let named: Vec<&NamedUse> = named.collect();
+            Vec::from_iter(in_use.named.iter().filter(|it| targets.iter().any(|target| names(it, target))));
         let related = match stored {
             Some((target, manifests)) => related(view, &target.repo, manifests)?,
             None if !named.is_empty() => BTreeSet::new(),

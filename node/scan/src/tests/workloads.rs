@@ -168,7 +168,7 @@ async fn only_an_image_that_has_started_in_the_namespace_counts_as_a_replacement
 }
 
 #[tokio::test]
-async fn a_template_also_counts_for_the_digest_of_its_last_run_if_its_node_may_reuse_that() {
+async fn a_template_also_counts_for_the_digests_of_its_finished_pods_if_a_node_may_reuse_them() {
     let node = Node::start().await;
     let old = node.put("a/app:prod", &image("old")).await;
     node.scanned(old, &["CVE-1"]).await;
@@ -179,6 +179,8 @@ async fn a_template_also_counts_for_the_digest_of_its_last_run_if_its_node_may_r
     node.change_workloads(|all| all.values_mut().for_each(|users| users.may_reuse = true)).await;
     assert_eq!(search(&node, "root", running()).await.0[0].workloads, ["CronJob shop/report"]);
     node.add_workload("OldPod shop/report-2", "trow.test/a/app:prod", Some(fixed), &[]).await;
+    assert_eq!(search(&node, "root", running()).await.0.len(), 1);
+    node.change_workloads(|all| all.retain(|it, _| it.reported != Some(old))).await;
     assert!(search(&node, "root", running()).await.0.is_empty());
 }
 
@@ -213,12 +215,36 @@ async fn a_volume_counts_for_every_digest_that_its_tag_has_had_since_the_pod_was
 }
 
 #[tokio::test]
-async fn an_index_counts_as_a_replacement_if_a_runtime_reports_one_of_its_scanned_manifests() {
+async fn a_volume_keeps_its_digest_when_the_history_of_its_tag_no_longer_has_it() {
+    let node = Node::start().await;
+    let digest = node.put("a/app:1", &image("old")).await;
+    node.scanned(digest, &["CVE-1"]).await;
+    let row = RunningImage {
+        digest,
+        via: "a/app:1".to_owned(),
+        users: Vec::new(),
+        first_seen: 1,
+        gone_since: None,
+    };
+    node.commit(Command::SetRunning { set: vec![row], remove: Vec::new(), is_complete: true }).await;
+    for n in 0..=trow_raft_types::limits::TAG_HISTORY {
+        node.put("a/app:1", &image(&n.to_string())).await;
+    }
+    node.add_workload("Pod shop/web", "trow.test/a/app:1", None, &[]).await;
+    node.change_workloads(|all| all.values_mut().for_each(|users| users.mounted_since = Some(1))).await;
+    assert_eq!(search(&node, "root", running()).await.0[0].digest, digest);
+}
+
+#[tokio::test]
+async fn a_reported_platform_stands_for_its_index_only_if_the_tag_had_that_index_first() {
     let node = Node::start().await;
     let [ran, other] = ["ran", "other"].map(image);
     let started = node.put("a/app", &ran).await;
     node.put("a/app", &other).await;
-    let root = node.put("a/app:1", &index(&[(&ran, "linux/amd64"), (&other, "")])).await;
-    node.run(started, "Pod shop/db-0").await;
-    assert_eq!(node.scans.has_run("shop", root).await, Ok(true));
+    let pulled = node.put("a/app:1", &index(&[(&ran, "linux/amd64"), (&other, "")])).await;
+    node.add_workload("Pod shop/db-0", "trow.test/a/app:1", Some(started), &[]).await;
+    assert_eq!(node.scans.has_run("shop", pulled).await, Ok(true));
+    let later = node.put("a/app:1", &index(&[(&other, "linux/amd64"), (&ran, "linux/amd64")])).await;
+    node.add_workload("Pod shop/db-1", "trow.test/a/app:1", Some(started), &[]).await;
+    assert_eq!(node.scans.has_run("shop", later).await, Ok(false));
 }
