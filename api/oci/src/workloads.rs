@@ -44,8 +44,8 @@ pub struct Users {
     pub has_more: bool,
     /// The platforms of the running workloads, as `os/architecture`. Empty if they are unknown.
     pub platforms: BTreeSet<String>,
-    /// Whether a Job or CronJob accepts the digest that its Kubernetes node already has for the tag.
-    pub may_reuse: bool,
+    /// The running workloads that start Pods only at times, and accept the digest that a Kubernetes node has for the tag.
+    pub reusing: BTreeSet<String>,
     /// When the oldest running Pod with the image as a volume was created, in milliseconds since the Unix epoch.
     pub mounted_since: Option<u64>,
 }

@@ -170,3 +170,22 @@ impl From<ScanError> for AdminError {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denial_under_one_hostname_decides_and_names_the_other() {
+        let denied =
+            || ScanDecision { has_condition: true, denial: Some("why".into()), ..ScanDecision::default() };
+        let decision =
+            strictest(vec![(ScanDecision::default(), "a.test".into()), (denied(), "b.test".into())]);
+        assert!(
+            decision.denial.is_some() && decision.warnings[0].contains("as b.test/…, but not as a.test/…")
+        );
+        assert!(
+            strictest(vec![(denied(), "a.test".into()), (denied(), "b.test".into())]).warnings.is_empty()
+        );
+    }
+}

@@ -131,7 +131,8 @@ impl WorkloadWatch {
                     let users = listing.entry(image).or_default();
                     if will_start { &mut users.running } else { &mut users.idle }.insert(name.clone());
                     users.platforms.extend(platforms.iter().flatten().cloned());
-                    users.may_reuse |= will_start && *may_reuse && *group == "batch";
+                    let is_occasional = *group == "batch" || lifecycle.has_no_replicas();
+                    users.reusing.extend((will_start && *may_reuse && is_occasional).then(|| name.clone()));
                     let mounted = created.filter(|_| will_start && *is_volume);
                     users.mounted_since = users.mounted_since.into_iter().chain(mounted).min();
                 }

@@ -11,6 +11,7 @@ use trow_raft_types::{Digest, RepoKind, RepoName, Tag, clock};
 
 use crate::image::{self, Part};
 use crate::names::pull_name;
+use crate::pulled::Pulled;
 use crate::records::{DAY, ScanResult};
 use crate::settings::Settings;
 
@@ -247,17 +248,19 @@ impl Reader<'_> {
             return Ok(());
         }
         let mut was_pulled = !repo.is_cached();
-        for part in parts.iter().filter(|part| repo.is_cached() && part.is_present) {
-            match part.has_blobs(self.view)? {
-                true => was_pulled = true,
-                false => self.not_pulled.push((repo.clone(), part.digest)),
+        let others = image::other_platforms(self.view, repo, digest, &parts)?;
+        let platforms = parts.iter().map(|part| part.digest).chain(others.iter().map(|(child, _)| *child));
+        for manifest in platforms.filter(|_| repo.is_cached()) {
+            if Pulled::exists(self.view, repo, &manifest)? {
+                was_pulled = true;
+            } else if self.view.manifest(repo, &manifest)?.is_some() {
+                self.not_pulled.push((repo.clone(), manifest));
             }
         }
         let name = pull_name(repo);
         if !was_pulled && self.runs_from_elsewhere(&name, &digest)? {
             users = Users::default();
         }
-        let others = image::other_platforms(self.view, repo, digest, &parts)?;
         let runs =
             |child: &Digest| self.in_use.present.get(child).is_some_and(|it| !it.users.running.is_empty());
         let used = others.iter().filter(|(child, _)| runs(child)).map(|(_, platform)| platform.clone());

@@ -18,7 +18,7 @@ pub const JOB: Job =
 /// How long a started digest is remembered after its last Pod is deleted, in milliseconds.
 const KEEP: u64 = 14 * 24 * 3_600_000;
 /// The maximum size of one list of workloads in bytes.
-const NAMES_MAX: usize = 400 << 10;
+const NAMES_MAX: usize = 300 << 10;
 /// The size in bytes after which no further change is added to a log entry.
 const ENTRY_SIZE: usize = 512 << 10;
 
@@ -55,7 +55,8 @@ fn changes(view: &View, listing: Option<Listing>, limit: usize) -> Result<Vec<Re
 
     let mut space = limit - uses.len();
     for (key, mut users) in uses {
-        users.has_more = truncate(&mut users.running) | truncate(&mut users.idle);
+        users.has_more =
+            truncate(&mut users.running) | truncate(&mut users.idle) | truncate(&mut users.reusing);
         let Stored { revision, value: old } = known.remove(&key).unwrap_or_default();
         if revision == 0 || old.users != users {
             let first_seen = if revision == 0 { view.applied()? } else { old.first_seen };

@@ -54,9 +54,11 @@ pub struct UsedImage {
 }
 
 /// A stored use with its parsed name.
+#[derive(Clone)]
 struct Entry {
     image: ImageUse,
     users: Users,
+    gone_since: Option<u64>,
     name: Option<ImageName>,
     repo: Option<RepoName>,
 }
@@ -76,6 +78,8 @@ struct Started<'e> {
     running: BTreeSet<Resolved>,
     /// By namespace.
     finished: HashMap<&'e str, BTreeSet<Resolved>>,
+    /// The last one that was deleted, for each namespace that has no such Pod any more.
+    deleted: HashMap<&'e str, Resolved>,
 }
 
 /// Returns the repository that an image's name refers to. A name that starts with `f/<host>/` counts under any host,
@@ -106,34 +110,38 @@ impl ImagesInUse {
         let resolver = Resolver::new(view, &entries)?;
         let mut all = ImagesInUse { is_complete: !listed.value.is_truncated, ..ImagesInUse::default() };
 
-        // Started containers come first, because they show what templates get.
-        entries.retain(|entry| !entry.users.is_empty());
-        entries.sort_by_key(|entry| entry.image.reported.is_none());
+        // Started containers come first, oldest first, because they show what templates get.
+        entries.sort_by_key(|entry| (entry.image.reported.is_none(), entry.gone_since.unwrap_or(u64::MAX)));
         let mut started: HashMap<_, Started<'_>> = HashMap::new();
-        for entry @ Entry { image, users, name, repo } in &entries {
+        for entry @ Entry { image, users, name, repo, .. } in &entries {
             let pinned = name.as_ref().and_then(|name| name.digest);
             let resolved = resolver
                 .resolve(entry)?
                 .map_or(Resolved::Missing(image.reported.or(pinned)), Resolved::Present);
             let mut found = BTreeSet::from([resolved]);
-            if let Some((repo, tag)) = repo.as_ref().zip(name.as_ref().and_then(|name| name.tag.as_ref())) {
+            let tag = name.as_ref().and_then(|name| name.tag.as_ref()).filter(|_| pinned.is_none());
+            if let Some((repo, tag)) = repo.as_ref().zip(tag) {
                 let started = started.entry((repo, tag)).or_default();
-                match (image.reported, pinned) {
-                    (Some(_), _) if !users.running.is_empty() => {
-                        started.running.insert(resolved);
+                if image.reported.is_some() {
+                    started.add(resolved, entry);
+                } else {
+                    found = started.for_template(resolved, repo, &image.namespace);
+                    found.extend(resolver.in_namespace(&image.namespace, repo, tag)?);
+                    found.extend(resolver.mounted(entry, repo, tag)?);
+                    for earlier in started
+                        .ended(&image.namespace)
+                        .filter(|it| !users.reusing.is_empty() && !found.contains(it))
+                    {
+                        let users = Users {
+                            running: users.reusing.clone(),
+                            platforms: users.platforms.clone(),
+                            ..Users::default()
+                        };
+                        all.add(earlier, &Entry { users, ..entry.clone() });
                     }
-                    (Some(_), None) => {
-                        started.finished.entry(&image.namespace).or_default().insert(resolved);
-                    }
-                    (None, None) => {
-                        found = started.for_template(resolved, repo, entry);
-                        found.extend(resolver.in_namespace(&image.namespace, repo, tag)?);
-                        found.extend(resolver.mounted(entry, repo, tag)?);
-                    }
-                    (_, Some(_)) => {}
                 }
             }
-            found.into_iter().for_each(|resolved| all.add(resolved, entry));
+            found.into_iter().filter(|_| !users.is_empty()).for_each(|resolved| all.add(resolved, entry));
         }
         Ok(all)
     }
@@ -150,7 +158,7 @@ impl ImagesInUse {
         Ok(all)
     }
 
-    fn add(&mut self, resolved: Resolved, Entry { image, users, name, repo }: &Entry) {
+    fn add(&mut self, resolved: Resolved, Entry { image, users, name, repo, .. }: &Entry) {
         let (used, digest) = match resolved {
             Resolved::Present(digest) => (self.present.entry(digest).or_default(), Some(digest)),
             Resolved::Missing(digest) => {
@@ -171,18 +179,34 @@ impl ImagesInUse {
     }
 }
 
-impl Started<'_> {
-    /// Returns what a template may start. `stored` is the tag's digest in this registry.
-    fn for_template(&self, stored: Resolved, repo: &RepoName, entry: &Entry) -> BTreeSet<Resolved> {
+impl<'e> Started<'e> {
+    fn add(&mut self, resolved: Resolved, Entry { image, users, .. }: &'e Entry) {
+        if users.is_empty() {
+            self.deleted.insert(&image.namespace, resolved);
+            return;
+        }
+        self.deleted.remove(&*image.namespace);
+        match users.running.is_empty() {
+            true => self.finished.entry(&image.namespace).or_default().insert(resolved),
+            false => self.running.insert(resolved),
+        };
+    }
+
+    /// Returns what the Pods of a namespace ran that have ended. Their Kubernetes nodes may still have it.
+    fn ended(&self, namespace: &str) -> impl Iterator<Item = Resolved> {
+        self.finished.get(namespace).into_iter().flatten().chain(self.deleted.get(namespace)).copied()
+    }
+
+    /// Returns what a template gets if it pulls. `stored` is the tag's digest in this registry.
+    fn for_template(&self, stored: Resolved, repo: &RepoName, namespace: &str) -> BTreeSet<Resolved> {
         let is_missing = |it: &Resolved| matches!(it, Resolved::Missing(_));
         // Kubernetes nodes may pull directly from an upstream registry. A cached tag then says nothing.
         let is_direct = |it: &Resolved| repo.is_cached() && is_missing(it);
-        let follows_pods =
-            !self.running.is_empty() && (is_missing(&stored) || self.running.iter().all(is_direct));
-        let mut all = if follows_pods { self.running.clone() } else { BTreeSet::from([stored]) };
-        if let Some(finished) = self.finished.get(&*entry.image.namespace) {
-            let is_unconfirmed = self.running.is_empty() && !finished.contains(&stored);
-            all.extend(finished.iter().filter(|it| entry.users.may_reuse || is_unconfirmed && is_direct(it)));
+        let mut all = BTreeSet::from([stored]);
+        if self.running.is_empty() && self.ended(namespace).all(|it| it != stored) {
+            all.extend(self.ended(namespace).filter(is_direct));
+        } else if !self.running.is_empty() && (is_missing(&stored) || self.running.iter().all(is_direct)) {
+            all.clone_from(&self.running);
         }
         all
     }
@@ -198,7 +222,7 @@ fn entries(view: &View, resolver: &RepositoryResolver) -> Result<Vec<Entry>, Sta
                 Repository::Local(repo) => Some(repo),
                 Repository::Upstream(name) => Some(name.as_stored().clone()),
             });
-            Entry { image, users: stored.value.users, name, repo }
+            Entry { image, users: stored.value.users, gone_since: stored.value.gone_since, name, repo }
         }));
     })?;
     Ok(entries)

@@ -101,6 +101,7 @@ async fn failures() -> Result<()> {
     ensure!(!scanner.is_stuck());
 
     std::fs::remove_file(worker.data_dir.join("trow-scan/cache/java-db/trivy-java.db"))?;
+    std::fs::write(worker.data_dir.join("trow-scan/cache/db/trivy.db"), "{")?;
     // The fake scanner gets stuck only once for each disk.
     std::fs::write(worker.data_dir.join("trow-scan/stuck"), "")?;
     ensure!(registry.ids("team-a/app:heavy").await? == [LOG4SHELL.id], "a request does not retry the scan");

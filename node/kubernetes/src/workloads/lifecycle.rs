@@ -42,9 +42,13 @@ impl Lifecycle {
         !self.is_finished && (self.replicas > Some(0) || is_current)
     }
 
+    pub(super) fn has_no_replicas(&self) -> bool {
+        self.replicas == Some(0)
+    }
+
     /// Like [`Lifecycle::may_start`], but excludes a ReplicaSet without replicas that is no owner's current revision.
     pub(super) fn will_start(&self, newest: &HashMap<&str, u64>) -> bool {
-        self.may_start(newest) && (self.replicas != Some(0) || self.revision.is_some())
+        self.may_start(newest) && (!self.has_no_replicas() || self.revision.is_some())
     }
 }
 

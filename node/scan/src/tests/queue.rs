@@ -256,3 +256,16 @@ async fn a_cached_copy_without_blobs_does_not_stop_the_rescans_of_a_pushed_image
     node.scans.submit("worker", digest, failure).await.unwrap();
     assert_eq!(node.queue_for("1", database).await, [(digest, true)]);
 }
+
+#[tokio::test]
+async fn a_cached_index_is_watched_once_any_of_its_platforms_was_pulled() {
+    let node = Node::start().await;
+    let (amd, arm) = (image("amd"), image("arm"));
+    node.put("f/example.com/app:1", &index(&[(&amd, "linux/amd64"), (&arm, "linux/arm64")])).await;
+    let pulled = node.put("f/example.com/app", &arm).await;
+    assert_eq!(node.inventory_at(clock::now()).not_pulled, [(repo("f/example.com/app"), pulled)]);
+    let record =
+        crate::pulled::Pulled::add(&node.metadata.local(), &repo("f/example.com/app"), &pulled).unwrap();
+    node.commit(Command::ChangeRecords { changes: Vec::from_iter(record), audit: None }).await;
+    assert_eq!(node.queue().await, [digest(&amd)]);
+}

@@ -2,6 +2,8 @@
 
 use trow_api_admin::types::scan::search::{Coverage, UnsearchedReason};
 use trow_api_admission::ScanResults as _;
+use trow_api_oci::cooldown::{Release, Sighting, TagHistory};
+use trow_api_oci::records::Record as _;
 use trow_raft_types::command::RunningImage;
 
 use super::search::{names, search};
@@ -168,7 +170,7 @@ async fn only_an_image_that_has_started_in_the_namespace_counts_as_a_replacement
 }
 
 #[tokio::test]
-async fn a_template_also_counts_for_the_digests_of_its_finished_pods_if_a_node_may_reuse_them() {
+async fn a_template_also_counts_for_the_digests_of_its_ended_pods_if_a_node_may_reuse_them() {
     let node = Node::start().await;
     let old = node.put("a/app:prod", &image("old")).await;
     node.scanned(old, &["CVE-1"]).await;
@@ -176,11 +178,15 @@ async fn a_template_also_counts_for_the_digests_of_its_finished_pods_if_a_node_m
     node.add_workload("CronJob shop/report", "trow.test/a/app:prod", None, &[]).await;
     node.add_workload("OldPod shop/report-1", "trow.test/a/app:prod", Some(old), &[]).await;
     assert!(search(&node, "root", running()).await.0.is_empty());
-    node.change_workloads(|all| all.values_mut().for_each(|users| users.may_reuse = true)).await;
+    node.add_workload("ReplicaSet shop/web", "trow.test/a/app:prod", None, &[]).await;
+    node.change_workloads(|all| {
+        all.values_mut().next().unwrap().reusing = ["CronJob shop/report".into()].into()
+    })
+    .await;
+    assert_eq!(search(&node, "root", running()).await.0[0].workloads, ["CronJob shop/report"]);
+    node.change_workloads(|all| all.retain(|it, _| it.reported.is_none())).await;
     assert_eq!(search(&node, "root", running()).await.0[0].workloads, ["CronJob shop/report"]);
     node.add_workload("OldPod shop/report-2", "trow.test/a/app:prod", Some(fixed), &[]).await;
-    assert_eq!(search(&node, "root", running()).await.0.len(), 1);
-    node.change_workloads(|all| all.retain(|it, _| it.reported != Some(old))).await;
     assert!(search(&node, "root", running()).await.0.is_empty());
 }
 
@@ -247,4 +253,38 @@ async fn a_reported_platform_stands_for_its_index_only_if_the_tag_had_that_index
     let later = node.put("a/app:1", &index(&[(&other, "linux/amd64"), (&ran, "linux/amd64")])).await;
     node.add_workload("Pod shop/db-1", "trow.test/a/app:1", Some(started), &[]).await;
     assert_eq!(node.scans.has_run("shop", later).await, Ok(false));
+}
+
+#[tokio::test]
+async fn a_template_counts_for_the_digest_that_the_release_age_of_its_namespace_selects() {
+    let node = Node::start().await;
+    let old = node.put("f/example.com/db", &image("old")).await;
+    node.scanned(old, &["CVE-1"]).await;
+    let (fixed, now) = (node.put("f/example.com/db:1", &image("fixed")).await, clock::now());
+    let seen = |digest, replaced_at| Sighting { digest, last: now, replaced_at };
+    let history =
+        TagHistory { digests: vec![seen(fixed, None), seen(old, Some(now))], ..TagHistory::default() };
+    let release = Release { first: Some(now - 7_200_000), last: now, ..Release::default() };
+    let changes =
+        vec![history.put("f/example.com/db 1", 0), release.put(&format!("f/example.com/db {old}"), 0)];
+    node.commit(Command::ChangeRecords { changes, audit: None }).await;
+    node.add_workload("CronJob shop/report", "example.com/db:1", None, &[]).await;
+    for (namespace, expected) in [("other", 0), ("shop", 1)] {
+        let policy = format!(
+            "version: 1\ndefault: allow\nnamespaces: [{{ match: [{namespace}], minimumReleaseAge: 1h }}]"
+        );
+        node.commit(Command::SetPolicy { base: None, document: policy.into() }).await;
+        assert_eq!(search(&node, "root", running()).await.0.len(), expected, "{namespace}");
+    }
+}
+
+#[tokio::test]
+async fn a_pod_that_pins_a_digest_does_not_stand_in_for_an_unknown_tag() {
+    let node = Node::start().await;
+    let digest = node.put("a/app", &image("a")).await;
+    node.scanned(digest, &[]).await;
+    node.add_workload("Pod shop/web", &format!("example.com/tool:1@{digest}"), Some(digest), &[]).await;
+    node.add_workload("CronJob shop/report", "example.com/tool:1", None, &[]).await;
+    let (_, coverage) = search(&node, "root", running()).await;
+    assert_eq!(unsearched(&coverage), [("example.com/tool:1", UnsearchedReason::Missing, 1)]);
 }
