@@ -63,12 +63,13 @@ async fn request_scan(r: Request<RequestScan, Scanning>) -> Result<ImageScan, Re
 
 async fn decision(r: Request<GetScanDecision, Scanning>) -> Result<ScanDecision, Response> {
     respond(&r, async {
-        let (query, (view, stale)) = (r.parameters()?, read_or_stale(&r.metadata).await);
+        let query = r.parameters()?;
+        let references = r.state.scans.references(&r.permissions, &query).await?;
+        let (view, stale) = read_or_stale(&r.metadata).await;
         let Some(document) = view.policy()?.map(|row| row.document) else {
             return Ok(ScanDecision { stale, ..ScanDecision::default() });
         };
         drop(view);
-        let references = r.state.scans.references(&r.permissions, &query).await?;
         let policy = blocking(move || Policy::parse(&String::from_utf8_lossy(&document))).await;
         let (policy, namespace) = (policy.map_err(AdminError::Policy)?, query.namespace.as_deref());
         let mut decisions = Vec::new();

@@ -3,8 +3,11 @@
 use anyhow::{Result, ensure};
 use chaos_tests::report::scenario;
 use chaos_tests::scan::{Artifact, LOG4SHELL, Scanner};
-use chaos_tests::test_cluster::LIMIT;
+use chaos_tests::test_cluster::{LIMIT, WAIT_LIMIT};
+use chaos_tests::wait::until;
+use reqwest::Method;
 use serde_json::Value;
+use trow_raft_types::Digest;
 
 use super::fixture::Registry;
 
@@ -34,8 +37,11 @@ async fn run() -> Result<()> {
 
     Artifact::image(&[])?.push(&fixture.nodes[0], "team-a/app", "1").await?;
     fixture.expect_exit(0, "scan image team-a/app:1").await?;
+    let (admin, path) = (registry.admin()?, "/-/trow/v1/scan/sbom?name=team-a/app:1");
+    let sbom = Digest::sha256(&admin.send(path, admin.request(Method::GET, path)).await?.body).hex();
+    let is_stored = || fixture.cluster.nodes.iter().any(|node| node.stored_blobs().contains(&sbom));
+    ensure!(is_stored(), "no node stores the SBOM");
     fixture.expect_exit(0, "delete team-a/app:1 --purge").await?;
-    let purged = fixture.expect_exit(0, "audit --type image.deleted --output json").await?;
-    ensure!(purged.contains("f/scan_results"), "{purged}");
+    until("no node stores the SBOM", WAIT_LIMIT, async || Ok(!is_stored())).await?;
     registry.fixture.done()
 }
