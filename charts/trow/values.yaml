@@ -32,6 +32,7 @@ auth:
     existingSecret: ""       # Secret with the OAuth client secret of the single sign-on provider in the key `client-secret`.
     recheckInterval: ""      # How often the provider is asked about each user. Defaults to `15m`.
     grace: ""                # How long sessions and tokens keep working while the provider is unreachable. Defaults to `72h`.
+    maxLoginAge: ""          # Longest time since a person's last login for which their sessions and tokens work, such as `30d`. No limit by default.
     maxTokenTTL: ""          # Maximum lifetime of personal access tokens and of scoped robot accounts' secrets. Defaults to `365d`.
 
 access:

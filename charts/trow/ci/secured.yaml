@@ -5,7 +5,7 @@ auth:
   existingSecret: trow-users
   anonymousPull: false
   sessionTTL: 8h
-  sso: { existingSecret: trow-sso, recheckInterval: 5m, grace: 24h, maxTokenTTL: 90d }
+  sso: { existingSecret: trow-sso, recheckInterval: 5m, grace: 24h, maxLoginAge: 30d, maxTokenTTL: 90d }
 tls: { existingSecret: trow-tls }
 upstreams: { existingSecret: trow-upstreams }
 webhook: { exemptNamespaces: [kube-system, cni], mutate: true, tls: { existingSecret: trow-webhook-tls } }

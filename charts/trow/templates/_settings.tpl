@@ -21,7 +21,7 @@ Settings that have two names use the older one, which every version of the image
 {{- if .auth.catalogChallenge }}{{ $_ := set $auth "catalog_challenge" true }}{{ end -}}
 {{- with .auth.sessionTTL | default .auth.loginLife }}{{ $_ := set $auth "login_life" . }}{{ end -}}
 {{- if (.auth.sso).existingSecret }}{{ $_ := merge $auth (dict "sso" (dict "client_secret_file" "/sso/client-secret")) }}{{ end -}}
-{{- range $key, $value := dict "recheck_interval" (.auth.sso).recheckInterval "grace" (.auth.sso).grace "max_token_ttl" (.auth.sso).maxTokenTTL -}}
+{{- range $key, $value := dict "recheck_interval" (.auth.sso).recheckInterval "grace" (.auth.sso).grace "max_login_age" (.auth.sso).maxLoginAge "max_token_ttl" (.auth.sso).maxTokenTTL -}}
   {{- if $value }}{{ $_ := merge $auth (dict "sso" (dict $key $value)) }}{{ end -}}
 {{- end -}}
 {{- if .cluster.existingSecret }}{{ $_ := set $cluster "dir" "/cluster" }}{{ end -}}

@@ -182,12 +182,17 @@ async fn validate(
 
 /// Warns if single sign-on cannot work on this node, or if the policy invalidates the current users.
 fn login_warning(auth: &Auth, new: &AccessPolicy) -> Result<Option<String>, AdminError> {
-    let (parts, provider) = (auth.parts(), new.login_provider().map(|(provider, _)| provider_id(provider)));
-    let old = parts.rules.get()?.login_provider().map(|(provider, _)| provider_id(provider));
+    let (parts, old) = (auth.parts(), auth.parts().rules.get()?);
     let has_users = parts.metadata.local().record_summary(SsoUser::KIND)?.count > 0;
-    let why = match (old, provider) {
-        (Some(old), new) if has_users && new.as_ref() != Some(&old) => {
+    let why = match (old.login_provider().filter(|_| has_users), new.login_provider()) {
+        (Some((old, _)), new) if new.is_none_or(|(new, _)| provider_id(new) != provider_id(old)) => {
             "the login provider is removed, or its name, url or audience changes: the sessions and personal access tokens of all its users stop working"
+        }
+        (Some((_, old)), Some((_, new))) if old.username != new.username => {
+            "`login.username` changes: every user for whom the new claim has another value is suspended, and their next login creates a new user without personal access tokens"
+        }
+        (Some((_, old)), Some((_, new))) if old.userinfo && !new.userinfo => {
+            "`login.userinfo` is turned off: at the next recheck, users lose the groups and other claims that only userinfo has"
         }
         (_, Some(_)) if !parts.settings.has_console => {
             "single sign-on needs the console, but server.console is false on this node"

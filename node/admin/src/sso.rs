@@ -1,13 +1,17 @@
-//! `login` and `sso/…`: lists, blocks and deletes single sign-on users.
+//! `login` and `sso/…`: lists, blocks, expires and deletes single sign-on users.
 
 use std::sync::Arc;
 
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use trow_api_admin::audit::record::kind;
 use trow_api_admin::endpoints::sso::{
-    BlockSsoUser, DeleteSsoUser, GetLoginOptions, GetSsoUser, ListSsoUsers, UnblockSsoUser,
+    BlockSsoUser, DeleteSsoUser, ExpireSsoUser, ExpireUncheckedUsers, GetLoginOptions, GetSsoUser,
+    ListSsoUsers, UnblockSsoUser,
 };
 use trow_api_admin::text::truncate;
-use trow_api_admin::types::sso::{LoginOptions, SsoUserChange, SsoUserDetails, SsoUserList, SsoUserSummary};
+use trow_api_admin::types::sso::{
+    ExpiredUsers, LoginOptions, SsoUserChange, SsoUserDetails, SsoUserList, SsoUserSummary,
+};
 use trow_api_oci::auth::sso_user::{RefreshToken, SsoUser, UserState, user_id};
 use trow_api_oci::records::{self, Record as _, Stored, Update};
 use trow_api_policy::access::AccessRules;
@@ -24,12 +28,17 @@ use super::robots::scoped::issued_to;
 use super::router::Scope;
 use super::tokens;
 
+/// The number of users that one request changes concurrently.
+const CONCURRENT_CHANGES: usize = 64;
+
 pub(crate) fn routes(routes: &mut Scope<'_>) {
     routes.add(login_options);
     routes.add(list);
     routes.add(show);
     routes.add(block);
     routes.add(unblock);
+    routes.add(expire);
+    routes.add(expire_unchecked);
     routes.add(delete);
 }
 
@@ -90,6 +99,40 @@ async fn unblock(r: Request<UnblockSsoUser>) -> Result<Committed<SsoUserChange>,
         Some(SsoUser { blocked: false, ..user })
     })
     .await
+}
+
+async fn expire(r: Request<ExpireSsoUser>) -> Result<Committed<SsoUserChange>, AdminError> {
+    change(&r, &r.parameters()?.user, "expired", Names::All, expired).await
+}
+
+async fn expire_unchecked(r: Request<ExpireUncheckedUsers>) -> Result<Committed<ExpiredUsers>, AdminError> {
+    let (view, rules) = (r.metadata.read(READ_TIMEOUT).await?, r.permissions.rules().clone());
+    let names = blocking(move || SsoUser::unchecked(&view, &rules, now())).await?;
+    let (metadata, actor, rules) = (&r.metadata, r.actor(), r.permissions.rules());
+    let expire = |name: String| async move {
+        let plan = |view: &View| match SsoUser::get(view, &user_id(&name))? {
+            Some(user) if user.value.is_unchecked(view, rules, now())? => {
+                plan_change(view, &name, "expired", expired)
+            }
+            // The user has logged in since.
+            _ => Ok(Update { changes: Vec::new(), audit: None, result: 0 }),
+        };
+        let (_, index) = records::update(metadata, actor, plan).await?;
+        Ok::<_, AdminError>((name, index))
+    };
+    let mut done: Vec<_> =
+        stream::iter(names).map(expire).buffer_unordered(CONCURRENT_CHANGES).try_collect().await?;
+    done.sort();
+    let index = done.iter().map(|(_, index)| *index).max().unwrap_or(0);
+    let users = Vec::from_iter(done.into_iter().filter(|(_, index)| *index > 0).map(|(name, _)| name));
+    tracing::info!(users = users.len(), index, "expired unchecked single sign-on users");
+    let warnings = Vec::from_iter(propagate_access(metadata, index).await);
+    Ok(Committed { body: ExpiredUsers { users, warnings, log_id: index }, index })
+}
+
+fn expired(mut user: SsoUser) -> Option<SsoUser> {
+    user.end_logins();
+    Some(SsoUser { valid_until: 0, session_until: 0, ..user })
 }
 
 async fn delete(r: Request<DeleteSsoUser>) -> Result<Committed<SsoUserChange>, AdminError> {

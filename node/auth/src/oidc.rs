@@ -29,7 +29,7 @@ use key_set::KeySet;
 use keyring::Keyring;
 use parking_lot::Mutex;
 use source::KeySource;
-use token::{Token, TokenError};
+use token::{Token, TokenError, Usage};
 use tokio::sync::watch;
 use trow_api_oci::current_rules::CurrentRules;
 use trow_api_policy::access::oidc::{
@@ -130,8 +130,24 @@ impl OidcVerifier {
         }
     }
 
+    /// Verifies an ID token that the login provider's token endpoint returned.
+    pub(crate) async fn verify_id_token(
+        &self,
+        provider: &OidcProvider,
+        text: &str,
+    ) -> Result<VerifiedToken, TokenRejection> {
+        Ok(self.verify_token(std::slice::from_ref(provider), Token::parse(text, Usage::IdToken)?).await?)
+    }
+
     async fn verify_now(&self, issuers: &[OidcProvider], text: &str) -> Result<VerifiedToken, TokenError> {
-        let token = Token::parse(text)?;
+        self.verify_token(issuers, Token::parse(text, Usage::Password)?).await
+    }
+
+    async fn verify_token(
+        &self,
+        issuers: &[OidcProvider],
+        token: Token<'_>,
+    ) -> Result<VerifiedToken, TokenError> {
         let candidates = token.candidates(issuers)?;
         // Check this before the signature, so that an expired token with an old key triggers no fetch.
         let expires_at = token.check_times(clock::now_seconds())?;
@@ -153,13 +169,19 @@ impl OidcVerifier {
     }
 }
 
+impl From<TokenError> for TokenRejection {
+    fn from(flaw: TokenError) -> TokenRejection {
+        match flaw {
+            TokenError::KeyUnavailable => TokenRejection::Unavailable(flaw.to_string()),
+            _ => TokenRejection::Invalid(flaw.to_string()),
+        }
+    }
+}
+
 #[async_trait]
 impl TokenVerifier for OidcVerifier {
     async fn verify(&self, issuers: &[OidcProvider], token: &str) -> Result<VerifiedToken, TokenRejection> {
-        self.verify_now(issuers, token).await.map_err(|flaw| match flaw {
-            TokenError::KeyUnavailable => TokenRejection::Unavailable(flaw.to_string()),
-            _ => TokenRejection::Invalid(flaw.to_string()),
-        })
+        Ok(self.verify_now(issuers, token).await?)
     }
 
     async fn check(&self, issuer: &OidcProvider) -> Option<ProviderProblem> {

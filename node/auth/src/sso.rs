@@ -7,10 +7,14 @@
 mod client_secret;
 mod login;
 mod metrics;
+mod pass;
 mod profile;
 mod provider;
 mod recheck;
+mod refresh;
+mod response;
 mod status;
+mod warnings;
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -22,18 +26,21 @@ use base64::prelude::BASE64_STANDARD;
 pub use client_secret::read as read_client_secret;
 pub use login::LoginError;
 use metrics::Metrics;
-use parking_lot::Mutex;
 use provider::Connector;
 pub(crate) use provider::check_endpoints;
-pub use status::RecheckWarnings;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use trow_api_oci::Auth;
-use trow_api_oci::auth::sso_user::RefreshToken;
 use trow_cluster::directory::ClusterDir;
 use trow_cluster::sealed::Sealer;
 use trow_raft_consensus::Metadata;
+use trow_raft_types::ClusterId;
+
+use crate::oidc::OidcVerifier;
 
 /// The maximum size of a refresh token, in bytes.
 const REFRESH_TOKEN_MAX: usize = 8 << 10;
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The `[auth.sso]` settings for logins and rechecks.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,6 +51,15 @@ pub struct Settings {
     pub recheck_interval: Duration,
     /// How long credentials keep working after the provider last confirmed the user.
     pub grace: Duration,
+    /// How long credentials keep working after the user's last login, whatever the provider says.
+    pub max_login_age: Option<Duration>,
+}
+
+impl Settings {
+    /// Returns the time after which no recheck extends the access of a user who last logged in at `last_login`.
+    fn login_limit(&self, last_login: u64) -> u64 {
+        self.max_login_age.map_or(u64::MAX, |age| last_login.saturating_add(millis(age)))
+    }
 }
 
 /// Logs people in and rechecks them. Cheap to clone.
@@ -52,25 +68,30 @@ pub struct Sso(Arc<Inner>);
 
 struct Inner {
     auth: Auth,
+    verifier: OidcVerifier,
     settings: Settings,
     cluster_dir: Arc<ClusterDir>,
     connector: Connector,
     metrics: Metrics,
     /// The IDs of the users with a recheck in progress.
-    rechecking: Mutex<HashSet<String>>,
+    rechecking: watch::Sender<HashSet<String>>,
+    /// Cancelled when the node begins to shut down.
+    stopping: CancellationToken,
 }
 
 impl Sso {
     /// Creates the component. The key for refresh tokens is derived from the join secret in `cluster_dir`.
-    pub fn new(auth: Auth, settings: Settings, cluster_dir: Arc<ClusterDir>) -> Sso {
+    pub fn new(auth: Auth, verifier: OidcVerifier, settings: Settings, cluster_dir: Arc<ClusterDir>) -> Sso {
         let connector = Connector::new(settings.client_secret_file.clone());
         Sso(Arc::new(Inner {
             auth,
+            verifier,
             settings,
             cluster_dir,
             connector,
             metrics: Metrics::default(),
-            rechecking: Mutex::default(),
+            rechecking: watch::Sender::default(),
+            stopping: CancellationToken::new(),
         }))
     }
 
@@ -83,12 +104,8 @@ impl Sso {
         &self.0.auth.parts().metadata
     }
 
-    fn grace_ms(&self) -> u64 {
-        millis(self.0.settings.grace)
-    }
-
-    fn sealer(&self) -> Option<Sealer> {
-        Some(Sealer::new(&self.0.cluster_dir, self.metadata().local().cluster().ok()??, "sso refresh tokens"))
+    fn sealer(&self, cluster: ClusterId) -> Sealer {
+        Sealer::new(&self.0.cluster_dir, cluster, "sso refresh tokens")
     }
 
     /// Encrypts a refresh token. Returns `None` if it cannot be stored.
@@ -101,12 +118,16 @@ impl Sso {
             );
             return None;
         }
-        Some(BASE64_STANDARD.encode(self.sealer()?.seal(token.as_bytes()).ok()?))
+        let cluster = self.metadata().local().cluster().ok()??;
+        Some(BASE64_STANDARD.encode(self.sealer(cluster).seal(token.as_bytes()).ok()?))
     }
 
-    /// Decrypts a refresh token. This fails after a recovery, which changes the key.
-    fn open(&self, token: &RefreshToken) -> Option<String> {
-        String::from_utf8(self.sealer()?.open(&BASE64_STANDARD.decode(&token.sealed).ok()?).ok()?).ok()
+    /// Decrypts a refresh token. It may be from before a recovery, which changes the cluster's ID.
+    fn open(&self, sealed: &str) -> Option<String> {
+        let (view, sealed) = (self.metadata().local(), BASE64_STANDARD.decode(sealed).ok()?);
+        let earlier = view.replaced().ok()?.into_iter().map(|(cluster, _)| cluster);
+        let mut clusters = view.cluster().ok()?.into_iter().chain(earlier);
+        String::from_utf8(clusters.find_map(|cluster| self.sealer(cluster).open(&sealed).ok())?).ok()
     }
 }
 

@@ -19,6 +19,7 @@ use trow_api_admin::endpoints::cluster::GetStatus;
 use trow_api_admin::endpoints::policy::{GetImagePolicy, SetImagePolicy};
 use trow_api_admin::text::pluralize;
 use trow_api_admin::types::backup::RestoreStatus;
+use trow_api_admin::types::finding::SSO_USERS_UNCHECKED;
 use trow_api_admin::types::status::{ClusterStatus, MemberCondition};
 use trow_layout::{Blob, LayoutError};
 use trow_raft_types::name::STAGING_REPO;
@@ -30,6 +31,7 @@ use super::client::{Client, ClientError, block_on};
 use super::common::Common;
 use super::failure::Failure;
 use super::new_cluster;
+use super::output::note;
 use super::spinner::spinner;
 use super::transfer::{concurrently, progress, with_outcome};
 use crate::backup_dir::{Backup, BackupDescription, BackupDir, Contents, LostBlobs};
@@ -194,6 +196,7 @@ impl Restore {
             .map(|member| member.name)
             .collect();
         new_cluster::wait(&client, cluster, &up).await?;
+        warn_about_unchecked_users(&client).await;
         Ok(Report { cluster_id: Some(cluster), ..report })
     }
 
@@ -308,6 +311,14 @@ async fn finish(client: &Client, storage: &dyn Storage, report: &Report) -> Resu
     match client.call_and_wait(Call::streamed(request), Some(rows)).await? {
         RestoreStatus::Done { cluster_id } => Ok(cluster_id),
         other => Err(Failure::Failed(format!("invalid response from the server: {other:?}"))),
+    }
+}
+
+/// Backups have no refresh tokens, so someone who has left since the backup has access again.
+async fn warn_about_unchecked_users(client: &Client) {
+    let warnings = client.call(GetStatus::default()).await.ok().and_then(|status| status.warnings);
+    for warning in warnings.iter().flatten().filter(|warning| warning.kind == SSO_USERS_UNCHECKED) {
+        note(&format!("warning: {}", warning.with_action()));
     }
 }
 

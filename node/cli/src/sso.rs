@@ -1,8 +1,12 @@
-//! `trow sso`: lists, blocks and deletes single sign-on users.
+//! `trow sso`: lists, blocks, expires and deletes single sign-on users.
 
 use clap::{Args, Subcommand};
-use trow_api_admin::endpoints::sso::{BlockSsoUser, DeleteSsoUser, GetSsoUser, ListSsoUsers, UnblockSsoUser};
-use trow_api_admin::types::sso::{SsoUserChange, SsoUserDetails, SsoUserList, SsoUserSummary};
+use trow_api_admin::endpoints::sso::{
+    BlockSsoUser, DeleteSsoUser, ExpireSsoUser, ExpireUncheckedUsers, GetSsoUser, ListSsoUsers,
+    UnblockSsoUser,
+};
+use trow_api_admin::text::pluralize;
+use trow_api_admin::types::sso::{ExpiredUsers, SsoUserChange, SsoUserDetails, SsoUserList, SsoUserSummary};
 
 use super::common::Common;
 use super::escape::escape;
@@ -25,6 +29,17 @@ pub enum Sso {
     Block(UserArguments),
     /// Let a blocked user log in again
     Unblock(UserArguments),
+    /// End a user's sessions, and stop their personal access tokens until they log in again
+    Expire {
+        /// Name of the user, with or without the provider's prefix
+        #[arg(required_unless_present = "unchecked")]
+        user: Option<String>,
+        /// Expire every user who has working credentials but cannot be rechecked, as after a restore
+        #[arg(long, conflicts_with = "user")]
+        unchecked: bool,
+        #[command(flatten)]
+        common: Common,
+    },
     /// Delete a user with their sessions, tokens and any block, which releases the name
     Delete(UserArguments),
 }
@@ -55,6 +70,14 @@ impl Sso {
             Sso::Delete(UserArguments { user, common }) => {
                 report(&common.call(DeleteSsoUser { user })?, "deleted", &common)
             }
+            Sso::Expire { user: Some(user), common, .. } => {
+                report(&common.call(ExpireSsoUser { user })?, "expired", &common)
+            }
+            Sso::Expire { user: None, common, .. } => {
+                let done = common.call(ExpireUncheckedUsers {})?;
+                done.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
+                common.print(&done, format_expired)
+            }
             Sso::Unblock(UserArguments { user, common }) => {
                 let change = common.call(UnblockSsoUser { user })?;
                 change.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
@@ -75,6 +98,14 @@ fn report(change: &SsoUserChange, done: &str, common: &Common) -> Result<(), Fai
             robots.join("\n  ")
         ),
     })
+}
+
+fn format_expired(ExpiredUsers { users, .. }: &ExpiredUsers) -> String {
+    let names: String = users.iter().map(|name| format!("\n  {}", escape(name))).collect();
+    match users.len() as u64 {
+        0 => "every user with working credentials has a refresh token: nothing to expire".to_owned(),
+        count => format!("expired {}, who must log in again:{names}", pluralize(count, "user")),
+    }
 }
 
 fn groups(user: &SsoUserSummary) -> Option<String> {

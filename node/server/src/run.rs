@@ -138,7 +138,7 @@ async fn run_once(
     let verifier = oidc::start(&disk, &cluster, kubernetes, &health, &mut tasks);
     let (audit, events) = audit::start(config, &cluster, &health, &closing, &mut tasks);
     let auth = auth::build(&api.auth, &disk, &cluster, Arc::new(verifier.clone()));
-    let sso = oidc::start_sso(&config.auth.sso, &auth, &disk, &health, &mut tasks);
+    let sso = oidc::start_sso(&config.auth.sso, (&auth, &verifier), &disk, &health, &mut tasks);
     let outbound = self_check::Outbound {
         registries: content.registries.clone(),
         release_dates: content.release_dates.clone(),
@@ -177,7 +177,7 @@ async fn run_once(
     let trust = webhook::trust(config, &disk, &cluster);
     let router = clients::router(
         api,
-        (auth, sso, audit),
+        (auth, sso.clone(), audit),
         &cluster,
         &content,
         (metrics, health.readiness.clone()),
@@ -250,7 +250,8 @@ async fn run_once(
         }
         shutdown_timeout = deadlines.limit(shutdown_timeout, Instant::now());
     }
-    let running = Running { health, closing, listeners, uploads: content.blobs, tasks, cluster, peer_server };
+    let running =
+        Running { health, closing, listeners, uploads: content.blobs, sso, tasks, cluster, peer_server };
     running.stop(shutdown_timeout).await;
     if matches!(
         (&ended, metadata.fork()),

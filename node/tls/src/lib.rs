@@ -5,6 +5,7 @@ pub mod handshake_error;
 pub mod outbound;
 pub mod pem;
 pub mod proxies;
+pub mod retry_after;
 pub mod server_certificate;
 pub mod trusted_certificates;
 pub mod watch;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::endpoint::{Access, Empty, Json, endpoint};
 use crate::types::access::RevocationResponse;
 use crate::types::sso::{
-    LoginOptions, NewToken, SsoUserChange, SsoUserDetails, SsoUserList, TokenList, TokenRequest,
+    ExpiredUsers, LoginOptions, NewToken, SsoUserChange, SsoUserDetails, SsoUserList, TokenList, TokenRequest,
 };
 
 /// Returns the provider that people log in with, if there is one.
@@ -45,6 +45,20 @@ pub struct UnblockSsoUser {
     pub user: String,
 }
 endpoint!(UnblockSsoUser: POST "sso/user/unblock", Access::ADMIN, Empty => Json<SsoUserChange>);
+
+/// Ends a user's logins, and stops their personal access tokens until they log in again.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ExpireSsoUser {
+    /// The user's name, with or without the provider's prefix.
+    pub user: String,
+}
+endpoint!(ExpireSsoUser: POST "sso/user/expire", Access::ADMIN, Empty => Json<SsoUserChange>);
+
+/// Expires every user who has a working login or token, but cannot be rechecked.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct ExpireUncheckedUsers {}
+endpoint!(ExpireUncheckedUsers: POST "sso/users/expire-unchecked", Access::ADMIN, Empty => Json<ExpiredUsers>);
 
 /// Deletes a user with their sessions, personal access tokens and any block.
 ///

@@ -9,6 +9,8 @@ use super::open_enum::open_enum;
 pub const LOW_DISK_SPACE: &str = "low_disk_space";
 /// The kind of finding for a disk with few free inodes.
 pub const LOW_INODES: &str = "low_inodes";
+/// The kind of warning for single sign-on users who have credentials, but no refresh token.
+pub const SSO_USERS_UNCHECKED: &str = "sso_users_unchecked";
 
 open_enum! {
     /// The severity of a finding, in ascending order.

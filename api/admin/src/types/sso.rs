@@ -63,7 +63,7 @@ pub struct SsoUserDetails {
     pub stale: bool,
 }
 
-/// The response to blocking, unblocking or deleting a user.
+/// The response to blocking, unblocking, expiring or deleting a user.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SsoUserChange {
     /// The user's full name.
@@ -73,6 +73,17 @@ pub struct SsoUserChange {
     /// Warnings that name any members that have not confirmed the change.
     pub warnings: Vec<String>,
     /// The log index of the change, or of the earlier one if nothing changed.
+    pub log_id: u64,
+}
+
+/// The response to `POST sso/users/expire-unchecked`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ExpiredUsers {
+    /// The names of the users who must now log in again, sorted.
+    pub users: Vec<String>,
+    /// Warnings that name any members that have not confirmed the change.
+    pub warnings: Vec<String>,
+    /// The log index of the last change, or 0 if there was none.
     pub log_id: u64,
 }
 

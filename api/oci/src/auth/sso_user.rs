@@ -58,11 +58,15 @@ impl Record for SsoUser {
 }
 
 /// A user's refresh token. The key is the [`user_id`].
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RefreshToken {
     /// The encrypted token, in base64.
     pub sealed: String,
+    /// The `scope` parameter to send with it.
+    pub scope: Option<String>,
+    /// The encrypted token of an earlier login, until the provider has said whether it was revoked.
+    pub earlier: Option<String>,
     /// The fields of later versions.
     #[serde(flatten)]
     pub unknown: UnknownFields,
@@ -138,6 +142,43 @@ impl SsoUser {
             }
         })?;
         Ok(found)
+    }
+
+    /// Returns the names of the users for whom [`SsoUser::is_unchecked`] holds. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the metadata store cannot be read.
+    pub fn unchecked(view: &View, rules: &AccessRules, now: u64) -> Result<Vec<String>, StateError> {
+        let mut found = Vec::new();
+        if view.record_summary(SsoUser::KIND)?.count != view.record_summary(RefreshToken::KIND)?.count {
+            SsoUser::scan(view, |_, Stored { value: user, .. }| {
+                found.extend(
+                    user.is_unchecked(view, rules, now).map(|is_so| is_so.then_some(user.name)).transpose(),
+                );
+            })?;
+        }
+        found.into_iter().collect()
+    }
+
+    /// Returns whether the user has a working login or token, but no refresh token to be rechecked with.
+    ///
+    /// # Errors
+    /// Fails if the metadata store cannot be read.
+    pub fn is_unchecked(&self, view: &View, rules: &AccessRules, now: u64) -> Result<bool, StateError> {
+        // A restore or a recovery ends all logins.
+        Ok(self.state(rules, now) == UserState::Active
+            && (self.has_tokens(now) || now < self.session_until && view.began_at()? < self.last_login)
+            && view.record(RefreshToken::KIND, &user_id(&self.name))?.is_none())
+    }
+
+    /// Returns whether the user has a personal access token that has not expired.
+    pub fn has_tokens(&self, now: u64) -> bool {
+        self.tokens.iter().any(|token| now < token.expires_at)
+    }
+
+    /// Invalidates the user's console sessions and login tokens, and the bearer tokens that were issued for them.
+    pub fn end_logins(&mut self) {
+        self.fingerprint = rand::random();
     }
 
     /// Returns the user's state at `now`.

@@ -140,7 +140,10 @@ impl Auth {
             )));
         }
         if !user.is_valid() {
-            let why = format!("the OIDC provider no longer confirms {}", user.identity.name);
+            let why = format!(
+                "the OIDC provider no longer confirms {}, or the last login was too long ago",
+                user.identity.name
+            );
             return Err(log_in_again(&auth_state.rules, &why));
         }
         let holder = Holder::PersonalToken { id: id.to_owned(), fingerprint: Fingerprint::from_hash(&hash) };

@@ -54,6 +54,16 @@ pub(super) enum TokenError {
     KeyUnavailable,
 }
 
+/// How a token reached this node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Usage {
+    /// A client sent it as a password.
+    Password,
+    /// The login provider's token endpoint returned it. It is used once, so its lifetime does not matter, and only
+    /// the size of the response is limited.
+    IdToken,
+}
+
 /// A well-formed token whose claims have not been verified.
 pub(super) struct Token<'a> {
     pub algorithm: Algorithm,
@@ -62,11 +72,12 @@ pub(super) struct Token<'a> {
     pub signed: &'a str,
     pub signature: Vec<u8>,
     pub claims: Map<String, Value>,
+    usage: Usage,
 }
 
 impl Token<'_> {
-    pub fn parse(text: &str) -> Result<Token<'_>, TokenError> {
-        if text.len() > LENGTH_MAX {
+    pub fn parse(text: &str, usage: Usage) -> Result<Token<'_>, TokenError> {
+        if usage == Usage::Password && text.len() > LENGTH_MAX {
             return Err(TokenError::TooLong);
         }
         let (signed, signature) = text.rsplit_once('.').ok_or(TokenError::Malformed)?;
@@ -78,7 +89,14 @@ impl Token<'_> {
             return Err(TokenError::Critical);
         }
         let key_id = header.get("kid").map(|id| id.as_str().map(str::to_owned).ok_or(TokenError::Malformed));
-        Ok(Token { algorithm, key_id: key_id.transpose()?, signed, signature: decode(signature)?, claims })
+        Ok(Token {
+            algorithm,
+            key_id: key_id.transpose()?,
+            signed,
+            signature: decode(signature)?,
+            claims,
+            usage,
+        })
     }
 
     /// Returns the `iss` claim.
@@ -119,7 +137,7 @@ impl Token<'_> {
         let begin = if self.claims.contains_key("nbf") { self.time("nbf")?.max(issued) } else { issued };
         match end.checked_sub(issued) {
             None => Err(TokenError::Claim("exp")),
-            Some(life) if life > LIFETIME_MAX => Err(TokenError::LongLived),
+            Some(life) if self.usage == Usage::Password && life > LIFETIME_MAX => Err(TokenError::LongLived),
             _ if now >= end.saturating_add(LEEWAY_AT_END) => Err(TokenError::Expired(now - end)),
             _ if begin > now.saturating_add(LEEWAY_AT_START) => Err(TokenError::NotYetValid(begin - now)),
             _ => Ok(end),

@@ -15,8 +15,10 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::{RecordAudit, Rejection, clock};
 
 use super::profile::Profile;
-use super::provider::{ProviderError, REQUEST_TIMEOUT};
-use super::{Sso, millis};
+use super::provider::REQUEST_TIMEOUT;
+use super::refresh::EarlierLogin;
+use super::response::ProviderError;
+use super::{READ_TIMEOUT, Sso, millis};
 use crate::oidc::fetch::sanitize;
 
 /// How long a login waits for every reachable member to apply it.
@@ -42,8 +44,10 @@ pub enum LoginError {
 impl From<ProviderError> for LoginError {
     fn from(error: ProviderError) -> LoginError {
         match error {
-            ProviderError::Rejected(why) => LoginError::Rejected(why),
-            ProviderError::Outage(cause) => {
+            ProviderError::Grant { why, .. } | ProviderError::User(why) | ProviderError::Invalid(why) => {
+                LoginError::Rejected(why)
+            }
+            ProviderError::Outage(cause) | ProviderError::Throttled(cause, _) => {
                 tracing::warn!(cause, "single sign-on login failed");
                 let why = "the OIDC provider is unreachable, or does not accept this registry's client. Try again, \
                     or ask an administrator to look for `single sign-on login failed` in the log";
@@ -69,6 +73,12 @@ impl From<StateError> for LoginError {
     fn from(error: StateError) -> LoginError {
         UpdateError::from(error).into()
     }
+}
+
+/// What a login found out about the user's earlier logins, from the refresh token at `revision`.
+struct EarlierLogins {
+    revision: u64,
+    state: EarlierLogin,
 }
 
 fn login_provider(rules: &AccessRules) -> Result<(&OidcProvider, &LoginSettings), LoginError> {
@@ -161,10 +171,13 @@ impl Sso {
         let name = name.insert(
             profile.name((provider, login)).map_err(|why| LoginError::Claims(why, profile.claims.clone()))?,
         );
-        let (id, provider) = (user_id(name), provider_id(provider));
-        self.reject_renamed_blocked_user(&id, &provider, &profile).await?;
+        let (id, provider_id) = (user_id(name), provider_id(provider));
+        self.reject_renamed_blocked_user(&id, &provider_id, &profile).await?;
+        let earlier = self.check_earlier_logins(&id, provider, &profile).await?;
         let sealed = tokens.refresh_token.as_deref().and_then(|token| self.seal(token));
-        let plan = |view: &View| self.plan(view, &rules, (name, &provider), &profile, sealed.as_deref());
+        let token = sealed.map(|sealed| (sealed, login.scopes.join(" ")));
+        let plan =
+            |view: &View| self.plan(view, &rules, (name, &provider_id), &profile, (token.clone(), &earlier));
         let (user, index) = records::update(self.metadata(), name, plan).await?;
         self.metadata().wait_applied_everywhere(index, PROPAGATION_TIMEOUT).await;
         Ok(user)
@@ -189,13 +202,44 @@ impl Sso {
         }
     }
 
+    /// Redeems the refresh token that this login replaces. Otherwise, a login before the next recheck would hide that
+    /// the provider has revoked the user's earlier sessions.
+    async fn check_earlier_logins(
+        &self,
+        id: &str,
+        provider: &OidcProvider,
+        profile: &Profile,
+    ) -> Result<EarlierLogins, LoginError> {
+        let view = self.metadata().read(READ_TIMEOUT).await.map_err(UpdateError::from)?;
+        let (user, token) = (SsoUser::get(&view, id)?, RefreshToken::get(&view, id)?);
+        drop(view);
+        let is_same = |user: &SsoUser| user.provider == provider_id(provider) && user.sub == profile.sub;
+        let mut found = EarlierLogins {
+            revision: token.as_ref().map_or(0, |it| it.revision),
+            state: EarlierLogin::Valid,
+        };
+        let token = token
+            .filter(|_| user.is_some_and(|user| is_same(&user.value) && user.value.suspended_at.is_none()));
+        let Some(RefreshToken { earlier, sealed, .. }) = token.map(|token| token.value) else {
+            return Ok(found);
+        };
+        for sealed in earlier.into_iter().chain([sealed]) {
+            found.state = match (found.state, self.check_earlier_login(provider, &sealed).await) {
+                (_, EarlierLogin::Revoked) => EarlierLogin::Revoked,
+                (EarlierLogin::Valid, state) | (state, _) => state,
+            };
+        }
+        Ok(found)
+    }
+
+    /// `token` is the encrypted refresh token with its scopes.
     fn plan(
         &self,
         view: &View,
         rules: &Arc<AccessRules>,
         (name, provider): (&str, &str),
         profile: &Profile,
-        sealed: Option<&str>,
+        (token, earlier): (Option<(String, String)>, &EarlierLogins),
     ) -> Result<Update<SsoUser>, LoginError> {
         let (id, now) = (user_id(name), clock::now());
         let Stored { revision, value: old } = SsoUser::get(view, &id)?.unwrap_or_default();
@@ -209,7 +253,9 @@ impl Sso {
             )));
         }
         let session_until = now.saturating_add(millis(self.0.auth.parts().settings.login_life));
-        let user = SsoUser {
+        let valid_until =
+            if token.is_some() { now.saturating_add(millis(self.0.settings.grace)) } else { session_until };
+        let mut user = SsoUser {
             name: name.to_owned(),
             sub: profile.sub.clone(),
             provider: provider.to_owned(),
@@ -217,7 +263,7 @@ impl Sso {
             last_login: now,
             // An earlier session can last longer, if `auth.session_ttl` was reduced.
             session_until: session_until.max(old.session_until),
-            valid_until: if sealed.is_some() { now.saturating_add(self.grace_ms()) } else { session_until },
+            valid_until: valid_until.min(self.0.settings.login_limit(now)),
             suspended_at: None,
             ..if is_new { SsoUser { fingerprint: rand::random(), ..SsoUser::default() } } else { old.clone() }
         };
@@ -227,13 +273,26 @@ impl Sso {
             );
             return Err(LoginError::Claims(why, user.claims));
         }
-        // An earlier refresh token is not kept, because the provider may have revoked it.
-        let Stored { revision: base, value: token } = RefreshToken::get(view, &id)?.unwrap_or_default();
-        let refresh = match sealed {
-            Some(sealed) => RefreshToken { sealed: sealed.to_owned(), ..token }.put(&id, base),
+        let Stored { revision: base, value: stored } = RefreshToken::get(view, &id)?.unwrap_or_default();
+        // If a recheck has rotated the token in the meantime, the provider had not revoked it.
+        let (is_revoked, earlier) = match &earlier.state {
+            _ if base != earlier.revision => (false, stored.earlier.clone()),
+            EarlierLogin::Valid => (false, None),
+            EarlierLogin::Revoked => (true, None),
+            EarlierLogin::Unknown(sealed) => (false, Some(sealed.clone())),
+        };
+        // Only the refresh token that was rejected can show that a suspension was no revocation.
+        if is_revoked || old.suspended_at.is_some() {
+            user.end_logins();
+        }
+        let refresh = match token {
+            Some((sealed, scope)) => {
+                RefreshToken { sealed, scope: Some(scope), earlier, ..stored }.put(&id, base)
+            }
             None => RefreshToken::remove(view, &id)?,
         };
-        let audit = audit_change(rules, (!is_new).then_some(&old), &user);
+        let audit = audit_change(rules, (!is_new).then_some(&old), &user)
+            .or_else(|| is_revoked.then(|| audit_revoked_login(&user)));
         Ok(Update { changes: vec![user.put(&id, revision), refresh], audit, result: user })
     }
 }
@@ -253,6 +312,11 @@ pub(super) fn audit_change(
     };
     let groups = if now.is_empty() { "none".to_owned() } else { now.join(", ") };
     Some(RecordAudit::new(kind::SSO, &new.name, action).with_reason(format!("groups: {groups}")))
+}
+
+pub(super) fn audit_revoked_login(user: &SsoUser) -> RecordAudit {
+    RecordAudit::new(kind::SSO, &user.name, "logins-ended")
+        .with_reason("the provider has revoked an earlier login")
 }
 
 /// Returns the attempt that a callback belongs to, and its authorization code.

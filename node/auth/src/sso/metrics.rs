@@ -60,7 +60,10 @@ impl Collector for Sso {
                     .encode_counter::<NoLabelSet, _, u64>(count, None)?;
             }
         }
-        let Ok(status) = RecheckStatus::load(&self.metadata().local()) else { return Ok(()) };
+        let view = self.metadata().local();
+        let (Ok(status), Ok(unchecked)) = (RecheckStatus::load(&view), self.count_unchecked(&view)) else {
+            return Ok(());
+        };
         let help = "Single sign-on users after the last pass of rechecks";
         let mut family = out.encode_descriptor("trow_sso_users", help, None, MetricType::Gauge)?;
         for state in UserState::ALL.map(UserState::as_str) {
@@ -68,9 +71,26 @@ impl Collector for Sso {
                 .encode_family(&[("state", state)])?
                 .encode_gauge(&(status.users.get(state).copied().unwrap_or(0) as i64))?;
         }
-        let help = "Single sign-on users whose last recheck got no result from the provider";
-        out.encode_descriptor("trow_sso_rechecks_failing", help, None, MetricType::Gauge)?
-            .encode_gauge(&(status.failed as i64))
+        for (name, help, count) in [
+            (
+                "trow_sso_rechecks_failing",
+                "Single sign-on users whose last recheck got no result from the provider",
+                status.failed,
+            ),
+            (
+                "trow_sso_users_mass_suspended",
+                "Single sign-on users who were suspended together, or 0 unless there are many",
+                status.mass_suspended,
+            ),
+            (
+                "trow_sso_users_unchecked",
+                "Single sign-on users with working credentials and no refresh token",
+                unchecked,
+            ),
+        ] {
+            out.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&(count as i64))?;
+        }
+        Ok(())
     }
 }
 

@@ -1,5 +1,7 @@
 //! Derives a person's name and claims from the provider's tokens.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value};
 use trow_api_admin::text::is_deceptive;
 use trow_api_oci::auth::sso_user::Claims;
@@ -7,7 +9,7 @@ use trow_api_policy::access::oidc::{TokenRejection, flatten_claims};
 use trow_api_policy::access::{LoginSettings, OidcProvider};
 
 use super::Sso;
-use super::provider::{ProviderError, Tokens};
+use super::response::{ProviderError, Tokens};
 
 /// The maximum size of a user's claims, in bytes.
 const CLAIMS_MAX: usize = 16 << 10;
@@ -38,6 +40,8 @@ const TOKEN_CLAIMS: [&str; 17] = [
 pub(super) struct Profile {
     pub sub: String,
     pub claims: Claims,
+    /// The top-level claims in the response, including those without a value.
+    sent: BTreeSet<String>,
 }
 
 impl Sso {
@@ -50,10 +54,10 @@ impl Sso {
         nonce: Option<&str>,
     ) -> Result<Profile, ProviderError> {
         let invalid =
-            |why: &str| ProviderError::Rejected(format!("the provider's ID token is invalid: {why}"));
+            |why: &str| ProviderError::Invalid(format!("the provider's ID token is invalid: {why}"));
         let mut claims = Map::new();
         if let Some(token) = &tokens.id_token {
-            claims = match self.0.auth.parts().verifier.verify(std::slice::from_ref(provider), token).await {
+            claims = match self.0.verifier.verify_id_token(provider, token).await {
                 Ok(verified) => verified.claims,
                 Err(TokenRejection::Invalid(why)) => return Err(invalid(&why)),
                 Err(TokenRejection::Unavailable(why)) => return Err(ProviderError::Outage(why)),
@@ -77,7 +81,7 @@ fn add_userinfo(
     mut userinfo: Map<String, Value>,
 ) -> Result<(), ProviderError> {
     if claims.get("sub").is_some_and(|sub| userinfo.get("sub") != Some(sub)) {
-        return Err(ProviderError::Rejected(
+        return Err(ProviderError::Invalid(
             "the userinfo endpoint describes another person (sub)".to_owned(),
         ));
     }
@@ -91,8 +95,15 @@ fn add_userinfo(
     Ok(())
 }
 
+pub(super) fn too_many_claims() -> String {
+    format!(
+        "the claims exceed {} KiB. An administrator can make the provider send fewer groups",
+        CLAIMS_MAX >> 10
+    )
+}
+
 impl Profile {
-    fn new(all: &Map<String, Value>) -> Option<Profile> {
+    pub fn new(all: &Map<String, Value>) -> Option<Profile> {
         let sub = all.get("sub")?.as_str().filter(|sub| (1..=NAME_MAX).contains(&sub.len()))?.to_owned();
         let mut claims = Claims::new();
         for (name, value) in
@@ -101,7 +112,15 @@ impl Profile {
             claims.entry(name).or_default().push(value);
         }
         claims.values_mut().for_each(|values| values.sort());
-        Some(Profile { sub, claims })
+        Some(Profile { sub, claims, sent: all.keys().cloned().collect() })
+    }
+
+    /// Returns whether the response says nothing about this claim, which may be a nested one.
+    pub fn omits(&self, claim: &str) -> bool {
+        let covers = |name: &String| {
+            claim.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        };
+        !self.sent.iter().any(covers) || claim == "email" && !self.sent.contains("email_verified")
     }
 
     /// Returns the user's full name, or the reason why the `username` claim cannot be one.
@@ -134,10 +153,7 @@ impl Profile {
         };
         match self.claims.iter().map(size).sum::<usize>() <= CLAIMS_MAX {
             true => Ok(()),
-            false => Err(format!(
-                "the claims exceed {} KiB. An administrator can make the provider send fewer groups",
-                CLAIMS_MAX >> 10
-            )),
+            false => Err(too_many_claims()),
         }
     }
 }

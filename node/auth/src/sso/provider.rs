@@ -1,12 +1,9 @@
 //! Requests to the login provider's token and userinfo endpoints.
-//!
-//! Error messages are for administrators. They never include a response body, apart from an OAuth error.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::StatusCode;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use reqwest::{Client, RequestBuilder, Url};
 use serde::Deserialize;
@@ -18,51 +15,14 @@ use trow_raft_consensus::blocking;
 use url::form_urlencoded;
 
 use super::client_secret;
-use crate::oidc::fetch::{self, sanitize};
+use super::response::{ProviderError, Response, Tokens};
+use crate::oidc::fetch::{self, FetchError, sanitize};
 
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the result of a discovery is reused, if it succeeded and if it failed. Anyone can start a login.
 const DISCOVERY_TTL: Duration = Duration::from_secs(600);
 const DISCOVERY_RETRY: Duration = Duration::from_secs(1);
-
-/// The OAuth and OIDC errors that concern the grant, whatever the HTTP status. Dex sends `invalid_request` with 500.
-const GRANT_ERRORS: [&str; 7] = [
-    "invalid_grant",
-    "invalid_request",
-    "invalid_scope",
-    "access_denied",
-    "consent_required",
-    "interaction_required",
-    "login_required",
-];
-/// The errors that concern Trow's client or the provider itself.
-const OUTAGE_ERRORS: [&str; 5] = [
-    "invalid_client",
-    "unauthorized_client",
-    "unsupported_grant_type",
-    "server_error",
-    "temporarily_unavailable",
-];
-
-/// A failed request to the provider.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum ProviderError {
-    /// The provider rejected the authorization code or the refresh token.
-    #[error("{0}")]
-    Rejected(String),
-    /// Any other failure.
-    #[error("{0}")]
-    Outage(String),
-}
-
-/// The response of the token endpoint. Must not be logged.
-#[derive(Deserialize)]
-pub(super) struct Tokens {
-    pub access_token: Option<String>,
-    pub id_token: Option<String>,
-    pub refresh_token: Option<String>,
-}
 
 /// A provider's endpoints, with a client for them.
 pub(super) struct Endpoints {
@@ -155,8 +115,7 @@ impl Connector {
         let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form);
         let sent = send(&endpoints.token, request, limit).await;
         self.record(&sent);
-        let (status, body) = sent?;
-        parse_tokens(status, &body)
+        sent?.tokens()
     }
 
     /// Returns the claims from the userinfo endpoint.
@@ -171,15 +130,7 @@ impl Connector {
         };
         let (url, token) =
             endpoints.userinfo.as_ref().zip(tokens.access_token.as_ref()).ok_or_else(missing)?;
-        match send(url, endpoints.client.get(url.clone()).bearer_auth(token), REQUEST_TIMEOUT).await? {
-            (StatusCode::OK, body) => serde_json::from_str(&body).map_err(|_| {
-                ProviderError::Outage(
-                    "the userinfo endpoint did not return JSON: turn off signed userinfo responses"
-                        .to_owned(),
-                )
-            }),
-            (status, _) => Err(ProviderError::Outage(format!("the userinfo endpoint returned {status}"))),
-        }
+        send(url, endpoints.client.get(url.clone()).bearer_auth(token), REQUEST_TIMEOUT).await?.userinfo()
     }
 }
 
@@ -217,11 +168,7 @@ async fn discover(provider: &OidcProvider) -> Result<Endpoints, String> {
     })
 }
 
-async fn send(
-    url: &Url,
-    request: RequestBuilder,
-    limit: Duration,
-) -> Result<(StatusCode, String), ProviderError> {
+async fn send(url: &Url, request: RequestBuilder, limit: Duration) -> Result<Response, ProviderError> {
     let at = sanitize(url.as_str());
     let exchange = async {
         let response = request
@@ -229,7 +176,12 @@ async fn send(
             .send()
             .await
             .map_err(|error| fetch::unreachable(&at, error))?;
-        Ok::<_, fetch::FetchError>((response.status(), fetch::read_body(&at, response).await?))
+        let (status, headers) = (response.status(), response.headers().clone());
+        let body = match fetch::read_body(&at, response).await {
+            Err(FetchError::Invalid(_)) => None,
+            read => Some(read?),
+        };
+        Ok::<_, FetchError>(Response { status, headers, body })
     };
     match timeout(limit, exchange).await {
         Ok(result) => result.map_err(|error| ProviderError::Outage(error.to_string())),
@@ -239,66 +191,4 @@ async fn send(
 
 pub(super) fn late(at: &str, limit: Duration) -> String {
     format!("{at} did not respond within {} s", limit.as_secs())
-}
-
-/// An `error` that is not a standard code counts as a rejection only with status 400. Proxies and failing
-/// providers also send JSON with that field, such as Keycloak's `unknown_error`.
-fn parse_tokens(status: StatusCode, body: &str) -> Result<Tokens, ProviderError> {
-    let json: Value = serde_json::from_str(body).unwrap_or_default();
-    let Some(code) = json["error"].as_str() else {
-        let mut tokens = Tokens::deserialize(&json).ok().filter(|_| status == StatusCode::OK);
-        tokens.iter_mut().for_each(|it| drop(it.refresh_token.take_if(|token| token.is_empty())));
-        return tokens.ok_or_else(|| {
-            ProviderError::Outage(format!("the token endpoint returned {status} without tokens"))
-        });
-    };
-    let is_code = code.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
-    let is_rejection = status != StatusCode::TOO_MANY_REQUESTS
-        && (GRANT_ERRORS.contains(&code)
-            || status == StatusCode::BAD_REQUEST && is_code && !OUTAGE_ERRORS.contains(&code));
-    // The description is omitted, because some providers quote the token in it.
-    let why = format!("the token endpoint returned {} {}", status.as_u16(), sanitize(code));
-    Err(match code {
-        _ if is_rejection => ProviderError::Rejected(why),
-        "invalid_client" | "unauthorized_client" => {
-            ProviderError::Outage(format!("{why}: check `audience` and auth.sso.client_secret_file"))
-        }
-        _ => ProviderError::Outage(why),
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_an_oauth_error_about_the_grant_is_a_rejection() {
-        for (status, body, expected) in [
-            (200, r#"{"id_token":"a"}"#, "tokens"),
-            (400, r#"{"error":"invalid_grant"}"#, "rejected"),
-            (403, r#"{"error":"invalid_grant"}"#, "rejected"),
-            (200, r#"{"error":"access_denied"}"#, "rejected"),
-            (500, r#"{"error":"invalid_request"}"#, "rejected"),
-            (400, r#"{"error":"admin_policy_enforced"}"#, "rejected"),
-            (429, r#"{"error":"invalid_grant"}"#, "outage"),
-            (400, r#"{"error":"invalid_client"}"#, "outage"),
-            (401, r#"{"error":"unauthorized_client"}"#, "outage"),
-            (400, r#"{"error":"temporarily_unavailable"}"#, "outage"),
-            (500, r#"{"error":"unknown_error"}"#, "outage"),
-            (404, r#"{"error":"Realm does not exist"}"#, "outage"),
-            (400, r#"{"error":"Bad Request"}"#, "outage"),
-            (403, r#"{"error":"forbidden"}"#, "outage"),
-            (400, r#"{"error":{"code":400}}"#, "outage"),
-            (401, "", "outage"),
-            (200, "<html>", "outage"),
-            (302, r#"{"id_token":"a"}"#, "outage"),
-        ] {
-            let found = match parse_tokens(StatusCode::from_u16(status).unwrap(), body) {
-                Ok(_) => "tokens",
-                Err(ProviderError::Rejected(_)) => "rejected",
-                Err(ProviderError::Outage(_)) => "outage",
-            };
-            assert_eq!(found, expected, "{status} {body}");
-        }
-    }
 }

@@ -1,7 +1,9 @@
-//! The single sign-on users: the list, one user's details, and blocking or deleting a user after a confirmation.
+//! The single sign-on users: the list, one user's details, and blocking, expiring or deleting a user after a confirmation.
 
 use maud::{Markup, html};
-use trow_api_admin::endpoints::sso::{BlockSsoUser, DeleteSsoUser, GetSsoUser, ListSsoUsers, UnblockSsoUser};
+use trow_api_admin::endpoints::sso::{
+    BlockSsoUser, DeleteSsoUser, ExpireSsoUser, GetSsoUser, ListSsoUsers, UnblockSsoUser,
+};
 use trow_api_admin::types::sso::SsoUserSummary;
 
 use crate::markup::{self, State, counted};
@@ -80,7 +82,7 @@ async fn details(visit: &PageRequest, name: &str) -> Result<Page, Failure> {
             @if let Some(end) = &user.valid_until { div { dt { "Valid until" } dd { (markup::time_of(end)) } } }
             div { dt { "Rechecked with the provider" } dd { @if user.rechecked { "yes" } @else { "no" } } }
         }
-        p.acts { @if user.state == "blocked" { (action("unblock", "Unblock")) } @else { (action("block", "Block")) } (action("delete", "Delete")) }
+        p.acts { @if user.state == "blocked" { (action("unblock", "Unblock")) } @else { (action("block", "Block")) (action("expire", "Expire")) } (action("delete", "Delete")) }
         @if !details.tokens.is_empty() { h2 { "Personal access tokens" } (account::tokens::table(&details.tokens, None)) }
         @if !details.robots.is_empty() { h2 { "Robot accounts" } p.wrap { "This user received the secrets of " code { (details.robots.join(", ")) } "." } }
         h2 { "Claims" }
@@ -95,6 +97,10 @@ async fn confirm(visit: &PageRequest, name: &str, action: &str) -> Result<Page, 
         "block" => (
             "Block",
             "This ends the user's sessions, deletes their personal access tokens and rejects their logins.",
+        ),
+        "expire" => (
+            "Expire",
+            "This ends the user's sessions, and stops their personal access tokens until they log in again.",
         ),
         "unblock" => ("Unblock", "The user can then log in again."),
         "delete" => (
@@ -118,6 +124,7 @@ async fn change(visit: &PageRequest, name: &str, action: &str) -> Result<Page, F
     let user = name.to_owned();
     let (done, change) = match action {
         "block" => ("Blocked", visit.call(BlockSsoUser { user }).await?),
+        "expire" => ("Expired", visit.call(ExpireSsoUser { user }).await?),
         "unblock" => ("Unblocked", visit.call(UnblockSsoUser { user }).await?),
         "delete" => ("Deleted", visit.call(DeleteSsoUser { user }).await?),
         _ => return Err(Failure::no_such_page()),

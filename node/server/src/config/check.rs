@@ -69,6 +69,9 @@ fn tokens(auth: &Auth, r: &mut Reader) {
             "must be at least twice auth.sso.recheck_interval, or access ends between two rechecks",
         );
     }
+    if auth.sso.max_login_age.is_some_and(|age| age.is_zero()) {
+        r.problem("auth.sso.max_login_age", "must be more than 0s: for no limit, remove the setting");
+    }
     if auth.max_token_ttl.is_zero() {
         r.problem("auth.sso.max_token_ttl", "must be more than 0s, or tokens expire immediately");
     }

@@ -12,7 +12,8 @@ use super::reader::{ConfigError, Reader, format_key};
 use super::tree::Config;
 
 /// The durations that are usually days or months, so that `m` is probably not meant as minutes.
-const LONG_PERIODS: [&str; 3] = ["audit.keep", "scrub.interval", "auth.sso.max_token_ttl"];
+const LONG_PERIODS: [&str; 4] =
+    ["audit.keep", "scrub.interval", "auth.sso.max_login_age", "auth.sso.max_token_ttl"];
 /// The durations that are usually much shorter than a month, so that `M` is probably meant as minutes.
 const SHORT_PERIODS: [&str; 13] = [
     "server.shutdown_timeout",

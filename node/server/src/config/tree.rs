@@ -287,6 +287,7 @@ impl Config {
                 client_secret_file: r.optional("auth.sso.client_secret_file"),
                 recheck_interval: r.or("auth.sso.recheck_interval", 15 * MINUTE),
                 grace: r.or("auth.sso.grace", 72 * HOUR),
+                max_login_age: r.optional("auth.sso.max_login_age"),
             },
             max_token_ttl: r.or("auth.sso.max_token_ttl", 365 * 24 * HOUR),
         };

@@ -20,7 +20,7 @@ use trow_admin::warm::Warming;
 use trow_api_admin::warnings::{MemberWarnings, WarningSource};
 use trow_api_oci::Settings;
 use trow_api_spec::repository_resolver::RepositoryResolver;
-use trow_auth::sso::RecheckWarnings;
+use trow_auth::sso::Sso;
 use trow_blobs::removal::peers::ClusterFiles;
 use trow_blobs::scrub::peers::ClusterScrub;
 use trow_cache::warm::{AllNodes, Warmer};
@@ -34,7 +34,7 @@ use crate::webhook_tls::Trust;
 
 pub(super) fn state(
     settings: &Settings,
-    audit: AuditQueries,
+    (sso, audit): (Sso, AuditQueries),
     cluster: &Cluster,
     content: &Content,
     trust: Trust,
@@ -46,7 +46,7 @@ pub(super) fn state(
     let browse = Browse::new(metadata.clone(), content.gc.deletion_enabled);
     let warning_sources: Vec<Arc<dyn WarningSource>> = vec![
         Arc::new(MemberWarnings),
-        Arc::new(RecheckWarnings),
+        Arc::new(sso),
         Arc::new(content.scans.clone()),
         Arc::new(content.trust_roots.clone()),
         Arc::new(content.cooldowns.clone()),

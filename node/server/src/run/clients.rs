@@ -42,7 +42,7 @@ pub(super) fn router(
 ) -> Router {
     let upstreams: Arc<dyn Upstreams> = Arc::new(content.cache.for_clients());
     let registries = content.registries.clone();
-    let admin = admin::state(&settings, audit, cluster, content, trust, kubernetes);
+    let admin = admin::state(&settings, (sso.clone(), audit), cluster, content, trust, kubernetes);
     let admin = trow_admin::router(auth.clone(), &admin);
     let node = Node {
         me: cluster.peers.me().clone(),

@@ -29,12 +29,12 @@ pub(super) fn start(
 /// Starts the rechecks of single sign-on users, and returns the component that logs them in.
 pub(super) fn start_sso(
     settings: &sso::Settings,
-    auth: &Auth,
+    (auth, verifier): (&Auth, &OidcVerifier),
     disk: &OnDisk,
     health: &Health,
     tasks: &mut JoinSet<()>,
 ) -> Sso {
-    let sso = Sso::new(auth.clone(), settings.clone(), disk.cluster_dir.clone());
+    let sso = Sso::new(auth.clone(), verifier.clone(), settings.clone(), disk.cluster_dir.clone());
     health.registry().register_collector(Box::new(sso.clone()));
     tasks.spawn(sso.clone().run_rechecks());
     sso

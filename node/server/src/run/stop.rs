@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
+use trow_auth::sso::Sso;
 use trow_blobs::ClusterBlobs;
 use trow_raft_consensus::Metadata;
 
@@ -34,6 +35,7 @@ pub(super) struct Running {
     pub closing: CancellationToken,
     pub listeners: JoinHandle<anyhow::Result<()>>,
     pub uploads: ClusterBlobs,
+    pub sso: Sso,
     pub tasks: JoinSet<()>,
     pub cluster: Cluster,
     pub peer_server: PeerServer,
@@ -45,7 +47,9 @@ impl Running {
         self.health.readiness.stop();
         let watchdog = tokio::spawn(exit_after(within.saturating_sub(EXIT_MARGIN)));
         self.closing.cancel();
-        hand_over(self.listeners, &self.cluster.metadata, &self.uploads).await;
+        // The rest of the time for requests is left for the leadership transfer.
+        let rechecks = self.sso.finish_rechecks(drain_timeout(within) / 4 * 3);
+        hand_over(self.listeners, rechecks, &self.cluster.metadata, &self.uploads).await;
         self.tasks.shutdown().await;
         self.cluster.metadata.shutdown().await;
         self.cluster.audit.close().await;
@@ -56,15 +60,24 @@ impl Running {
     }
 }
 
-/// Hands over leadership and uploads to other nodes while client requests drain.
-async fn hand_over(listeners: JoinHandle<anyhow::Result<()>>, metadata: &Metadata, uploads: &ClusterBlobs) {
+/// Hands over leadership and uploads to other nodes while client requests drain. Leadership waits for `rechecks`,
+/// so that the next leader does not redeem the same refresh tokens.
+async fn hand_over(
+    listeners: JoinHandle<anyhow::Result<()>>,
+    rechecks: impl Future<Output = ()>,
+    metadata: &Metadata,
+    uploads: &ClusterBlobs,
+) {
     let finished = async {
         if !listeners.is_finished() {
             let _ = listeners.await;
         }
     };
-    let (resigned, (), ()) =
-        tokio::join!(metadata.transfer_leadership(), uploads.hand_off_uploads(HANDOVER_TIMEOUT), finished);
+    let resign = async {
+        rechecks.await;
+        metadata.transfer_leadership().await
+    };
+    let (resigned, (), ()) = tokio::join!(resign, uploads.hand_off_uploads(HANDOVER_TIMEOUT), finished);
     // Uploads may have started in the meantime, and this node may have been re-elected. If the first leadership
     // transfer failed, a second would too.
     let again = async {

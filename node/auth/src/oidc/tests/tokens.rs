@@ -86,6 +86,16 @@ fn issuer_audience_and_times_must_be_there_and_right() {
 }
 
 #[test]
+fn the_limits_on_size_and_lifetime_do_not_apply_to_the_id_token_of_a_login() {
+    let week = 7 * 24 * 3600;
+    let text =
+        Signer::new("k").token(json!({ "iat": 1000, "exp": 1000 + week, "groups": "a".repeat(100 << 10) }));
+    let token = Token::parse(&text, Usage::IdToken).unwrap();
+    assert_eq!(token.check_times(1000), Ok(1000 + week));
+    assert_eq!(token.check_times(1100 + week), Err(TokenError::Expired(100)));
+}
+
+#[test]
 fn clocks_may_differ_by_five_minutes_at_the_start_and_half_a_minute_at_the_end() {
     let signer = Signer::new("k");
     for (iat, nbf, exp, now, expected) in [
@@ -102,7 +112,11 @@ fn clocks_may_differ_by_five_minutes_at_the_start_and_half_a_minute_at_the_end()
         (1000, None, 999, 1000, Err(TokenError::Claim("exp"))),
     ] {
         let text = signer.token(json!({ "iat": iat, "nbf": nbf, "exp": exp }));
-        assert_eq!(Token::parse(&text).unwrap().check_times(now), expected, "{iat} {nbf:?} {exp} at {now}");
+        assert_eq!(
+            Token::parse(&text, Usage::Password).unwrap().check_times(now),
+            expected,
+            "{iat} {nbf:?} {exp} at {now}"
+        );
     }
 }
 

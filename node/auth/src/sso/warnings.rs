@@ -1,0 +1,63 @@
+//! The status warnings about people whose access may not end, or has ended by mistake.
+//!
+//! They name no user, because `view` does not allow listing users.
+
+use trow_api_admin::text::{human_duration, pluralize};
+use trow_api_admin::types::finding::{Finding, SSO_USERS_UNCHECKED};
+use trow_api_admin::types::status::ClusterStatus;
+use trow_api_admin::warnings::WarningSource;
+use trow_api_oci::auth::sso_user::SsoUser;
+use trow_raft_state::{StateError, View};
+use trow_raft_types::clock;
+
+use super::Sso;
+use super::status::RecheckStatus;
+
+const USER: &str = "single sign-on user";
+
+impl WarningSource for Sso {
+    fn warnings(&self, view: &View, _: &ClusterStatus) -> Result<Vec<Finding>, StateError> {
+        let status = RecheckStatus::load(view)?;
+        let all = [
+            failing(&status),
+            mass_suspension(status.mass_suspended),
+            unchecked(self.count_unchecked(view)?),
+        ];
+        Ok(all.into_iter().flatten().collect())
+    }
+}
+
+impl Sso {
+    pub(super) fn count_unchecked(&self, view: &View) -> Result<u64, StateError> {
+        Ok(SsoUser::unchecked(view, &*self.0.auth.parts().rules.get()?, clock::now())?.len() as u64)
+    }
+}
+
+fn failing(status: &RecheckStatus) -> Option<Finding> {
+    let time = human_duration(clock::now().saturating_sub(status.failing_since?));
+    let text = format!(
+        "rechecks of {} have been failing for {time} ({})",
+        pluralize(status.failed, USER),
+        status.cause
+    );
+    let action = "check the OIDC provider; `trow sso list` shows when each user's access ends";
+    Some(Finding::warning("sso_rechecks_failing", text, action))
+}
+
+fn mass_suspension(count: u64) -> Option<Finding> {
+    let text = format!(
+        "{} were suspended together, which suggests a mistake or an outage at the OIDC provider",
+        pluralize(count, USER)
+    );
+    let action = "run `trow audit --type sso.changed` for the cause; they resume when the provider confirms them again, or when they log in";
+    (count > 0).then(|| Finding::warning("sso_users_suspended", text, action))
+}
+
+fn unchecked(count: u64) -> Option<Finding> {
+    let text = format!(
+        "{} with working credentials cannot be rechecked without a refresh token, so disabling them at the OIDC provider does not end their access",
+        pluralize(count, USER)
+    );
+    let action = "run `trow sso expire --unchecked` to make them log in again; if that does not help, make the provider issue refresh tokens";
+    (count > 0).then(|| Finding::warning(SSO_USERS_UNCHECKED, text, action))
+}
