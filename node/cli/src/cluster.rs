@@ -86,6 +86,11 @@ pub enum Cluster {
     },
 }
 
+/// The advice after a node is removed.
+const RETIRED_DISK: &str = "the node's disk still has the cluster's secrets, so erase it. If someone else may read it, \
+    rotate the admin token and the OAuth client secret, run `trow access revoke-sessions`, and see \
+    docs/operations/rotate-secrets.md for the other keys";
+
 impl Cluster {
     pub(crate) fn run(self, local: &dyn LocalNode) -> Result<(), Failure> {
         match self {
@@ -110,11 +115,13 @@ impl Cluster {
                 let client = server.client()?;
                 let done = block_on(async { Ok(client.call(DrainMember { node: node.clone() }).await?) })?;
                 block_on(wait::until_left(&client, &node, timeout))?;
+                note(&RETIRED_DISK);
                 print_result(output, &done, &format!("{node} has left the cluster"))
             }
             Cluster::Remove { node, output, server } => {
                 let client = server.client()?;
                 let done = block_on(async { Ok(client.call(RemoveMember { node: node.clone() }).await?) })?;
+                note(&RETIRED_DISK);
                 print_result(output, &done, &format!("{node} was removed"))
             }
             Cluster::Upgrade { finish, output, server } => {

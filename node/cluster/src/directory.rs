@@ -18,8 +18,8 @@ use sha2::Sha256;
 use trow_raft_disk::atomic_file;
 use trow_raft_types::ClusterId;
 
-pub use files::ClusterFiles;
-use files::{ADMIN_TOKEN, CA_CERT, SECRET_MIN};
+pub use files::{ADMIN_TOKEN, ClusterFiles};
+use files::{CA_CERT, SECRET_MIN};
 
 /// The salt for deriving the signing keys of client tokens. A new token format needs a new salt.
 const TOKEN_KEY_SALT: &[u8] = b"trow tokens 1";
@@ -177,7 +177,7 @@ pub fn open_or_create(path: &Path) -> Result<ClusterDir, ClusterDirError> {
 }
 
 impl ClusterDir {
-    /// The administrator's bearer token.
+    /// The content of `admin.token` when the directory was opened.
     pub fn admin_token(&self) -> &str {
         &self.admin_token
     }
@@ -187,7 +187,7 @@ impl ClusterDir {
         self.mac(&[b"derive", purpose.as_bytes()])
     }
 
-    /// Derives the key that signs client tokens, which is the same on every node. `voided` is the number of times
+    /// Derives the join secret's part of the key that signs client tokens, which is the same on every node. `voided` is the number of times
     /// that all tokens were revoked, so each revocation changes the key.
     pub fn token_key(&self, cluster: ClusterId, voided: u64) -> [u8; 32] {
         let (cluster, voided) = (cluster.0.to_be_bytes(), voided.to_be_bytes());

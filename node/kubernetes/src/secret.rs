@@ -7,7 +7,7 @@
 //! **Invariant:** the keys that a cluster was bootstrapped with are never replaced, and nothing is deleted.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use k8s_openapi::ByteString;
@@ -16,7 +16,7 @@ use kube::api::{ObjectMeta, PostParams};
 use tokio::time::{sleep, timeout};
 use trow_cluster::bootstrap::decide::NodeSet;
 use trow_cluster::directory::{self, ClusterFiles};
-use trow_raft_consensus::Metadata;
+use trow_raft_consensus::{Metadata, blocking};
 
 use super::failure_log::FailureLog;
 use super::{ApiError, Kubernetes};
@@ -29,7 +29,9 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(30);
 const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which a node without a cluster checks the Secret for new keys.
 const KEY_POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// The time that a starting node waits for the current admin token.
+/// The interval at which every node checks the Secret for a new admin token.
+const TOKEN_POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// The time that a node waits for the current admin token.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The entries of a Secret.
@@ -150,20 +152,32 @@ impl ClusterSecret {
     }
 
     /// Copies the admin token from the Secret, where operators change it, to the cluster directory at `dir`.
-    /// If the API does not respond, the node starts with its existing token.
-    pub async fn sync_admin_token(&self, dir: &Path) {
+    /// If the API does not respond, the node keeps its existing token.
+    ///
+    /// # Errors
+    /// Returns the cause if the Secret's token is invalid or cannot be saved.
+    pub async fn sync_admin_token(&self, dir: &Path) -> Result<(), String> {
         let shown = self.0.names.display_secret();
-        let Ok(Ok(Some(found))) = timeout(TOKEN_TIMEOUT, self.read()).await else { return };
-        let (Ok(copy), Ok(found)) = (ClusterFiles::read(dir), files(&found.data.unwrap_or_default(), &shown))
-        else {
-            return;
+        let Ok(Ok(Some(found))) = timeout(TOKEN_TIMEOUT, self.read()).await else { return Ok(()) };
+        let (found, dir) = (files(&found.data.unwrap_or_default(), &shown)?, dir.to_owned());
+        let save = move || {
+            let copy = ClusterFiles::read(&dir).map_err(|error| error.to_string())?;
+            let Some(token) = copy.changed_admin_token(&found) else { return Ok(()) };
+            directory::replace_token(&dir, token)
+                .map_err(|error| format!("failed to save new admin token: {error}"))?;
+            tracing::info!(secret = shown, "loaded new admin token");
+            Ok(())
         };
-        let Some(token) = copy.changed_admin_token(&found) else { return };
-        match directory::replace_token(dir, token) {
-            Ok(()) => tracing::info!(secret = shown, "loaded new admin token"),
-            Err(error) => {
-                tracing::warn!(secret = shown, cause = %error, "failed to save new admin token, keeping the previous one");
-            }
+        blocking(save).await
+    }
+
+    /// Repeats [`ClusterSecret::sync_admin_token`]. Never returns.
+    pub async fn watch_admin_token(self, dir: PathBuf) {
+        let mut trouble = FailureLog::default();
+        loop {
+            trouble
+                .record("load the admin token from the cluster's Secret", &self.sync_admin_token(&dir).await);
+            sleep(TOKEN_POLL_INTERVAL).await;
         }
     }
 
@@ -180,14 +194,20 @@ impl ClusterSecret {
         }
     }
 
-    /// Restores missing entries while this node is the leader. `copy` is as for `correction`. Never returns.
-    pub async fn run(self, metadata: Metadata, copy: Option<ClusterFiles>) {
+    /// Restores missing entries while this node is the leader. `dir` is its cluster directory, or `None` if that is
+    /// provided externally. Never returns.
+    pub async fn run(self, metadata: Metadata, dir: Option<PathBuf>) {
         let mut trouble = FailureLog::default();
         loop {
             while !metadata.is_leader() {
                 sleep(LEADER_POLL_INTERVAL).await;
             }
-            let kept = self.reconcile(&metadata, copy.as_ref()).await;
+            // The directory is read each time, so that a deleted Secret does not bring back a rotated admin token.
+            let dir = dir.clone();
+            let kept = match blocking(move || dir.as_deref().map(ClusterFiles::read).transpose()).await {
+                Ok(copy) => self.reconcile(&metadata, copy.as_ref()).await,
+                Err(error) => Err(error.to_string()),
+            };
             trouble.record("sync the cluster's Secret", &kept);
             sleep(SYNC_INTERVAL).await;
         }

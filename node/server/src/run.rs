@@ -138,6 +138,7 @@ async fn run_once(
     let verifier = oidc::start(&disk, &cluster, kubernetes, &health, &mut tasks);
     let (audit, events) = audit::start(config, &cluster, &health, &closing, &mut tasks);
     let auth = auth::build(&api.auth, &disk, &cluster, Arc::new(verifier.clone()));
+    auth::start(config, &auth, &cluster, &closing, &mut tasks);
     let sso = oidc::start_sso(&config.auth.sso, (&auth, &verifier), &disk, &health, &mut tasks);
     let outbound = self_check::Outbound {
         registries: content.registries.clone(),
@@ -225,7 +226,7 @@ async fn run_once(
     ));
     if let Some(kubernetes) = kubernetes {
         let webhook = (trust, startup.webhook_open);
-        kubernetes::start(config, kubernetes, &cluster, &content, webhook, &mut tasks)?;
+        kubernetes::start(config, kubernetes, &cluster, &content, webhook, &mut tasks);
     }
 
     let other_keys = kubernetes::keys_changed(config, kubernetes, &cluster.metadata)?;

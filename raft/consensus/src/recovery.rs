@@ -16,7 +16,7 @@ use trow_raft_state::backup::BackupReadError;
 use trow_raft_state::lineage::Ancestor;
 use trow_raft_state::successor::{self, Losses, SuccessorBootstrap};
 use trow_raft_state::{Import, ImportError, State, StateError, View};
-use trow_raft_types::{BackupId, ClusterId, Digest, NodeId, PartitionId, Planted, clock};
+use trow_raft_types::{BackupId, ClusterId, Digest, NodeId, PartitionId, Planted, TokenSeed, clock};
 
 use crate::log_store::LogStore;
 use crate::proto::raft as pb;
@@ -209,6 +209,7 @@ fn begin(
         founder: me,
         replaces: Ancestor { cluster: replaced, end: log_tail::position(ends[1]), committed },
         at: clock::now(),
+        token_seed: TokenSeed(rand::random()),
         index,
         log_id: wire::encode_log_id(&first),
         membership: wire::encode_stored_membership(&StoredMembership::new(Some(first), membership)),

@@ -166,6 +166,9 @@ fn apply_once(
             }
         }
     };
+    if effect == Ok(index) {
+        crate::token_seed::apply(writer, (index, context.level), envelope)?;
+    }
     let record = audit::take(writer, index, envelope, effect.as_ref().ok().copied())?;
     writer.records.extend(record);
     let applied = match effect {

@@ -39,6 +39,7 @@ mod store;
 pub mod successor;
 #[cfg(test)]
 mod tests;
+mod token_seed;
 mod valid;
 mod versions;
 mod view;
@@ -63,6 +64,7 @@ pub use row::{
     RecordSummary, RevisionRow, RobotRow, SealedRow, TagMove, TagRow,
 };
 pub use store::State;
+pub use token_seed::StoredSeed;
 pub use versions::Stamp;
 pub use view::{
     AccessVersions, Cached, Page, Position, ReferrerVisitor, Undoable, UnlinkedBlob, UnusedLink, View,

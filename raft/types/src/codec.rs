@@ -18,6 +18,7 @@ use crate::digest::{Algorithm, Digest, InvalidDigest};
 use crate::id::NodeId;
 use crate::proto;
 use crate::request::{ClientRequest, TagPatterns};
+use crate::token_seed::TokenSeed;
 
 /// An error decoding an entry or an outcome.
 #[derive(Debug, thiserror::Error)]
@@ -76,6 +77,7 @@ pub fn encode_envelope(envelope: &Envelope) -> Bytes {
         level: envelope.level,
         origin: encode::origin(&envelope.request.origin),
         fixed_tags: envelope.request.immutable_tags.0.clone(),
+        token_seed: envelope.request.token_seed.map(|seed| Bytes::copy_from_slice(&seed.0)),
         command: Some(encode::command(&envelope.command)),
     }
     .encode_to_vec()
@@ -92,6 +94,9 @@ pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, CodecError> {
         return Err(CodecError::Level { level: envelope.level });
     }
     let command = envelope.command.ok_or(CodecError::Unknown { what: "a command" })?;
+    let seed = |bytes: Bytes| {
+        bytes[..].try_into().map(TokenSeed).map_err(|_| CodecError::Invalid { what: "token seed" })
+    };
     Ok(Envelope {
         node: NodeId(envelope.node),
         boot: envelope.boot,
@@ -103,6 +108,7 @@ pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, CodecError> {
         request: ClientRequest {
             origin: envelope.origin.map(decode::origin).unwrap_or_default(),
             immutable_tags: TagPatterns(envelope.fixed_tags),
+            token_seed: envelope.token_seed.map(seed).transpose()?,
         },
     })
 }

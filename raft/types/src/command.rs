@@ -20,9 +20,9 @@ use crate::replication::{RuleSpec, RuleStep};
 use crate::request::ClientRequest;
 use crate::robot::Robot;
 
-/// The highest feature level that this version supports. Levels 5, 9, 11 and 17 to 20 add no commands. Level 5
+/// The highest feature level that this version supports. Levels 5, 9, 11 and 17 to 22 add no commands. Level 5
 /// introduced policies that match namespace labels.
-pub const LEVEL: u32 = 21;
+pub const LEVEL: u32 = 22;
 
 /// The feature level that introduced garbage collection, undo and retention.
 pub const RECLAIM_LEVEL: u32 = 6;
@@ -76,6 +76,11 @@ pub const PRESENCE_LEVEL: u32 = 20;
 /// `vulnerabilityControllers` and exceptions for packages in the image policy.
 pub const WORKLOADS_LEVEL: u32 = 21;
 
+/// The feature level that introduced the [`TokenSeed`](crate::TokenSeed), the recipients of robot accounts' secrets,
+/// token names in an [`Origin`](crate::Origin), and scoped robot accounts in the rules of the access policy. From this
+/// level, local users can end their logins.
+pub const CREDENTIALS_LEVEL: u32 = 22;
+
 /// Returns the highest feature level that this process supports.
 ///
 /// This is [`LEVEL`], or one higher in a debug build with `TROW_NEXT_LEVEL=1`, which allows testing upgrades
@@ -99,7 +104,7 @@ pub struct Envelope {
     pub boot: u64,
     /// The proposal's sequence number within `boot`. A retry reuses it.
     pub seq: u64,
-    /// The proposer's clock in milliseconds since the Unix epoch. Used only for display.
+    /// The proposer's clock in milliseconds since the Unix epoch. It is stored and displayed, but never compared.
     pub now: u64,
     /// The user on whose behalf the command is proposed, or [`SYSTEM`].
     pub actor: String,

@@ -21,6 +21,7 @@ pub mod replication;
 mod repo_kind;
 pub mod request;
 pub mod robot;
+mod token_seed;
 
 /// The generated protobuf types of log entries.
 #[allow(missing_docs, clippy::all, reason = "generated code")]
@@ -40,3 +41,4 @@ pub use record::{RecordAudit, RecordChange, RecordClass, RecordKind};
 pub use repo_kind::RepoKind;
 pub use request::{ClientRequest, Origin, TagPatterns};
 pub use robot::{Robot, RobotSecret};
+pub use token_seed::TokenSeed;

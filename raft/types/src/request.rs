@@ -1,6 +1,7 @@
 //! Details of the client request that caused a log entry.
 
 use crate::name::Tag;
+use crate::token_seed::TokenSeed;
 
 /// Maximum lengths of the fields of an [`Origin`], in bytes. They total less than 512.
 const ID_MAX: usize = 128;
@@ -15,6 +16,8 @@ pub struct ClientRequest {
     pub origin: Origin,
     /// Immutable tags, which the command must not move or delete.
     pub immutable_tags: TagPatterns,
+    /// The new seed, if the command [replaces it](crate::Command::replaces_token_seed).
+    pub token_seed: Option<TokenSeed>,
 }
 
 /// The origin of a request. Unknown fields are empty.

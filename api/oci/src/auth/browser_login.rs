@@ -87,7 +87,8 @@ impl Auth {
 
     /// Returns the attempt in a cookie from [`Auth::sign_attempt`], unless it has expired.
     pub fn read_attempt(&self, text: &str) -> Option<LoginAttempt> {
-        let attempt: LoginAttempt = self.state().ok()?.signer?.derive(ATTEMPT_PURPOSE).verify(text)?;
+        let (attempt, _): (LoginAttempt, _) =
+            self.state().ok()?.signer?.derive(ATTEMPT_PURPOSE).verify(text)?;
         (clock::now_seconds() < attempt.expires_at).then_some(attempt)
     }
 
@@ -130,7 +131,7 @@ fn redeem(
     now: SystemTime,
 ) -> Result<(String, u64), &'static str> {
     let code = code.strip_prefix(CODE_PREFIX).and_then(|text| signer.derive(CODE_PURPOSE).verify(text));
-    let LoginCode { holder, challenge, until: (code_end, session_end) } =
+    let (LoginCode { holder, challenge, until: (code_end, session_end) }, key_end) =
         code.ok_or("the code is invalid: copy all of it from this registry's console")?;
     if clock::seconds(now) >= code_end {
         return Err("the code has expired: run `trow login` again, and paste the code within 2 minutes");
@@ -138,7 +139,7 @@ fn redeem(
     if pkce_challenge(verifier) != challenge {
         return Err("the code belongs to another login: open the address that this `trow login` printed");
     }
-    let life = session_end.saturating_sub(clock::seconds(now));
+    let life = session_end.min(key_end).saturating_sub(clock::seconds(now));
     Ok((signer.issue_login(holder, now, life), life))
 }
 
@@ -147,10 +148,20 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::auth::tokens::Key;
+
+    #[test]
+    fn a_code_of_the_old_key_gives_no_login_that_outlasts_that_key() {
+        let (old, now) = (Key::new(&[1; 32]), SystemTime::now());
+        let code =
+            issue(&Signer::new(old.clone(), None), Holder::Nobody, &pkce_challenge("v"), u64::MAX, now);
+        let signer = Signer::new(Key::new(&[2; 32]), Some(Key { until: clock::seconds(now) + 60, ..old }));
+        assert_eq!(redeem(&signer, &code, "v", now).unwrap().1, 60);
+    }
 
     #[test]
     fn a_code_needs_its_verifier_within_two_minutes_and_is_no_other_token() {
-        let (signer, now) = (Signer::new(&[1; 32]), SystemTime::now());
+        let (signer, now) = (Signer::new(Key::new(&[1; 32]), None), SystemTime::now());
         let session_end = clock::seconds(now) + 1000;
         let code = issue(&signer, Holder::Nobody, &pkce_challenge("right"), session_end, now);
         let after = |seconds, verifier| redeem(&signer, &code, verifier, now + Duration::from_secs(seconds));
@@ -158,7 +169,11 @@ mod tests {
         assert_eq!((signer.read_login(&token, now).unwrap().expires_at(), life), (session_end, 881));
         assert!(after(120, "right").unwrap_err().contains("expired"));
         assert!(after(0, "wrong").unwrap_err().contains("another login"));
-        assert!(redeem(&Signer::new(&[2; 32]), &code, "right", now).unwrap_err().contains("invalid"));
+        assert!(
+            redeem(&Signer::new(Key::new(&[2; 32]), None), &code, "right", now)
+                .unwrap_err()
+                .contains("invalid")
+        );
         assert!(signer.verify::<serde_json::Value>(&code[CODE_PREFIX.len()..]).is_none());
     }
 

@@ -5,7 +5,7 @@
 
 use trow_api_policy::access::{Caller, ROBOT_PREFIX};
 
-use super::admin_token::AdminToken;
+use super::admin_token::{AdminHash, AdminToken};
 use super::credentials::Credentials;
 use super::personal_token::TOKEN_PREFIX;
 use super::robot::SECRET_PREFIX;
@@ -19,8 +19,8 @@ const PASSWORD_MAX: usize = 72;
 pub(super) enum CredentialKind<'c> {
     /// No credentials.
     Anonymous,
-    /// The admin token. It is the only kind that is already verified.
-    Admin,
+    /// An admin token. It is the only kind that is already verified.
+    Admin(AdminHash),
     /// A robot account's name without its prefix, and its secret.
     RobotSecret { name: &'c str, secret: &'c str },
     /// A token from `trow login` or the console.
@@ -49,8 +49,8 @@ impl<'c> CredentialKind<'c> {
     }
 
     fn of_bearer(token: &'c str, admin: &AdminToken, has_providers: bool) -> Self {
-        if admin.matches(token.as_bytes()) {
-            Self::Admin
+        if let Some(hash) = admin.find(token.as_bytes()) {
+            Self::Admin(hash)
         } else if token.starts_with(LOGIN_PREFIX) {
             Self::LoginToken { token, user: None }
         } else if token.starts_with(TOKEN_PREFIX) {
@@ -66,11 +66,11 @@ impl<'c> CredentialKind<'c> {
 
     fn of_basic(user: &'c str, password: &'c [u8], admin: &AdminToken, has_providers: bool) -> Self {
         // The CLI treats a token file with a colon as NAME:SECRET, but an admin token may also contain a colon.
-        if admin.matches(&[user.as_bytes(), b":", password].concat()) {
-            return Self::Admin;
+        if let Some(hash) = admin.find(&[user.as_bytes(), b":", password].concat()) {
+            return Self::Admin(hash);
         }
         if user == Caller::ADMIN {
-            return if admin.matches(password) { Self::Admin } else { Self::Invalid };
+            return admin.find(password).map_or(Self::Invalid, Self::Admin);
         }
         // Secrets and tokens come from files and pipes, which add a trailing newline.
         let text = std::str::from_utf8(password).unwrap_or_default().trim_end();

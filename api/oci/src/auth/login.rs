@@ -30,8 +30,9 @@ use super::robot;
 use super::scope::Scope;
 use super::scoped_robot::ScopedRobot;
 use super::settings::AuthSettings;
+use super::signing_keys::{SigningKeys, TokenKey};
 use super::sso_verify::UserCache;
-use super::tokens::{Holder, Signer, SignerCache, TokenKey};
+use super::tokens::{Holder, Signer};
 use crate::audit::{AuditSink, RequestEvent, RequestKind, RequestTarget};
 use crate::current_rules::CurrentRules;
 use crate::records::Record as _;
@@ -56,7 +57,7 @@ pub struct AuthParts {
 
 /// Authenticates callers. Cheap to clone.
 #[derive(Clone)]
-pub struct Auth(Arc<(AuthParts, SignerCache, UserCache)>);
+pub struct Auth(Arc<(AuthParts, SigningKeys, UserCache)>);
 
 /// A snapshot of the replicated authentication state, used for the duration of one request.
 pub(super) struct AuthState {
@@ -92,7 +93,8 @@ pub(super) enum Expiry {
 impl Auth {
     /// Creates an `Auth` from its dependencies.
     pub fn new(parts: AuthParts) -> Auth {
-        let tokens = SignerCache::new(parts.metadata.clone(), parts.token_key.clone());
+        let longest_login = parts.settings.login_life.max(parts.settings.token_life);
+        let tokens = SigningKeys::new(parts.metadata.clone(), parts.token_key.clone(), longest_login);
         if let Some(users) = &parts.settings.users {
             users.record_changes_in(parts.audit.clone());
         }
@@ -102,6 +104,11 @@ impl Auth {
     /// Returns the dependencies.
     pub fn parts(&self) -> &AuthParts {
         &self.0.0
+    }
+
+    /// Retires the signing key from before an upgrade when it is due, while this node is the leader. Never returns.
+    pub async fn retire_old_key(self) {
+        self.0.1.retire_old_key().await;
     }
 
     /// Identifies the client that sent a request.
@@ -246,11 +253,16 @@ impl Auth {
     }
 
     pub(super) fn state(&self) -> Result<AuthState, StateError> {
-        let (rules, AccessVersions { document, robots, log_outs, .. }) =
+        let (rules, AccessVersions { document, robots, log_outs, token_seed, .. }) =
             self.parts().rules.with_versions()?;
         let has_logins = self.parts().settings.users.is_some() || document > 0 || robots > 0;
         let has_users = self.parts().settings.users.is_some() || robots > 0 || !rules.issuers().is_empty();
-        Ok(AuthState { rules, signer: self.0.1.signer(log_outs), has_logins, has_users })
+        Ok(AuthState {
+            rules,
+            signer: self.0.1.signer(log_outs, token_seed, clock::now_seconds),
+            has_logins,
+            has_users,
+        })
     }
 
     pub(super) fn classify<'c>(

@@ -5,26 +5,18 @@
 //! differ by up to [`SKEW`].
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use parking_lot::RwLock;
 use ring::hmac;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use trow_raft_consensus::Metadata;
-use trow_raft_types::{ClusterId, clock};
+use trow_raft_types::clock;
 
 use super::fingerprint::Fingerprint;
 use super::scope::Scope;
 
-/// Derives a cluster's token signing key. The number is how many times all tokens have been revoked.
-pub type TokenKey = Arc<dyn Fn(ClusterId, u64) -> [u8; 32] + Send + Sync>;
-
-/// The feature level at which all nodes support tokens.
-const LEVEL: u32 = 4;
 /// The prefix of login tokens, which distinguishes them from passwords and lets secret scanners detect them.
 pub(super) const LOGIN_PREFIX: &str = "trow_login_";
 /// How long a token is accepted after it expires, to allow for clock skew between nodes.
@@ -96,61 +88,53 @@ pub(super) struct Token {
     is_login: bool,
 }
 
-/// Derives and caches the token signing key.
-pub(super) struct SignerCache {
-    metadata: Metadata,
-    derive: TokenKey,
-    /// The current signer, with the revocation count that its key was derived for.
-    signer: RwLock<Option<(u64, Signer)>>,
-    tokens_supported: AtomicBool,
+/// Issues tokens with its first key, and verifies them with any of its keys.
+#[derive(Clone)]
+pub(super) struct Signer(Arc<[Key]>);
+
+/// A signing key.
+#[derive(Clone)]
+pub(super) struct Key {
+    pub(super) hmac: hmac::Key,
+    /// The time at which its tokens expire, whatever they claim, in Unix seconds.
+    pub(super) until: u64,
 }
 
-/// Issues and verifies tokens with one key.
-#[derive(Clone)]
-pub(super) struct Signer(Arc<hmac::Key>);
-
-impl SignerCache {
-    pub(super) fn new(metadata: Metadata, derive: TokenKey) -> SignerCache {
-        SignerCache { metadata, derive, signer: RwLock::default(), tokens_supported: AtomicBool::new(false) }
+impl Key {
+    pub(super) fn new(key: &[u8]) -> Key {
+        Key { hmac: hmac::Key::new(hmac::HMAC_SHA256, key), until: u64::MAX }
     }
 
-    /// Returns whether all nodes support tokens, according to this node's metadata.
-    pub(super) fn tokens_supported(&self) -> bool {
-        // The feature level never decreases.
-        self.tokens_supported.load(Ordering::Relaxed) || {
-            let all_nodes_know = self.metadata.local().level().is_ok_and(|level| level >= LEVEL);
-            self.tokens_supported.store(all_nodes_know, Ordering::Relaxed);
-            all_nodes_know
-        }
+    /// Returns a key of its own for `purpose`.
+    pub(super) fn derive(&self, purpose: &[u8]) -> Key {
+        Key { until: self.until, ..Key::new(hmac::sign(&self.hmac, purpose).as_ref()) }
     }
 
-    /// Returns the signer for the revocation count `log_outs`, or `None` if this node is not in a cluster yet.
-    pub(super) fn signer(&self, log_outs: u64) -> Option<Signer> {
-        let known = self.signer.read().clone();
-        if let Some((_, signer)) = known.filter(|(derived_for, _)| *derived_for == log_outs) {
-            return Some(signer);
-        }
-        let cluster = self.metadata.local().cluster().ok()??;
-        let signer = Signer::new(&(self.derive)(cluster, log_outs));
-        *self.signer.write() = Some((log_outs, signer.clone()));
-        Some(signer)
+    fn fingerprint(&self, secret: &[u8]) -> Fingerprint {
+        Fingerprint::from_hash(hmac::sign(&self.hmac, secret).as_ref())
     }
 }
 
 impl Signer {
-    pub(super) fn new(key: &[u8]) -> Signer {
-        Signer(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, key)))
+    /// Creates a signer that also accepts the tokens of `other`.
+    pub(super) fn new(key: Key, other: Option<Key>) -> Signer {
+        Signer([key].into_iter().chain(other).collect())
     }
 
-    /// Returns a signer with a key of its own for `purpose`. Neither signer accepts the other's tokens.
+    /// Returns a signer with keys of its own for `purpose`. Neither signer accepts the other's tokens.
     pub(super) fn derive(&self, purpose: &str) -> Signer {
-        Signer::new(hmac::sign(&self.0, purpose.as_bytes()).as_ref())
+        Signer(self.0.iter().map(|key| key.derive(purpose.as_bytes())).collect())
     }
 
-    /// Returns the fingerprint of the admin token. It is keyed with the cluster's key, so the token cannot be
+    /// Returns the fingerprint of an admin token. It is keyed with the cluster's key, so the token cannot be
     /// guessed from it.
     pub(super) fn fingerprint(&self, secret: &[u8]) -> Fingerprint {
-        Fingerprint::from_hash(hmac::sign(&self.0, secret).as_ref())
+        self.0[0].fingerprint(secret)
+    }
+
+    /// Returns whether `fingerprint` is from [`Signer::fingerprint`] for this secret.
+    pub(super) fn is_fingerprint_of(&self, fingerprint: Fingerprint, secret: &[u8]) -> bool {
+        self.0.iter().any(|key| key.fingerprint(secret) == fingerprint)
     }
 
     /// Issues a scoped token that is valid for `life` seconds.
@@ -174,7 +158,7 @@ impl Signer {
     /// Returns the payload of a scoped token, if this cluster issued it and it has not expired. A request with a
     /// body (`streams`) may use the token for twice its lifetime, because the client cannot resend a stream.
     pub(super) fn read(&self, text: &str, streams: bool, now: SystemTime) -> Option<Token> {
-        let token = self.verify::<Token>(text).filter(|token| !token.is_login)?;
+        let token = self.verify_token(text).filter(|token| !token.is_login)?;
         let skew =
             if matches!(token.holder, Holder::Issued { .. } | Holder::Sso { .. }) { OIDC_SKEW } else { SKEW }
                 .as_secs();
@@ -194,7 +178,7 @@ impl Signer {
 
     /// Returns the payload of an unexpired token from [`Signer::issue_login`].
     pub(super) fn read_login(&self, text: &str, now: SystemTime) -> Option<Token> {
-        self.verify::<Token>(text.strip_prefix(LOGIN_PREFIX)?)
+        self.verify_token(text.strip_prefix(LOGIN_PREFIX)?)
             .filter(|token| token.is_login && clock::seconds(now) < token.expires_at())
     }
 
@@ -210,28 +194,44 @@ impl Signer {
 
     /// Returns the payload of an unexpired token from [`Signer::issue_session`].
     pub(super) fn read_session(&self, text: &str, now: SystemTime) -> Option<Token> {
-        self.verify::<Token>(text).filter(|token| clock::seconds(now) < token.expires_at())
+        self.verify_token(text).filter(|token| clock::seconds(now) < token.expires_at())
     }
 
     /// Derives the CSRF token for the session with this token.
     pub(super) fn csrf_token(&self, token: &str) -> String {
-        BASE64_URL_SAFE_NO_PAD.encode(hmac::sign(&self.0, format!("form {token}").as_bytes()))
+        // The session's own key keeps it the same while the signing key changes.
+        let key = self.authenticate(token).map_or(&self.0[0], |(_, key)| key);
+        BASE64_URL_SAFE_NO_PAD.encode(hmac::sign(&key.hmac, format!("form {token}").as_bytes()))
     }
 
     /// Returns `token` as JSON with a signature, in base64.
     pub(super) fn sign(&self, token: &impl Serialize) -> String {
         let mut bytes = serde_json::to_vec(token).unwrap_or_default();
-        let tag = hmac::sign(&self.0, &bytes);
+        let tag = hmac::sign(&self.0[0].hmac, &bytes);
         bytes.extend_from_slice(tag.as_ref());
         BASE64_URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    /// Returns the value in a text from [`Signer::sign`].
-    pub(super) fn verify<T: DeserializeOwned>(&self, text: &str) -> Option<T> {
-        let bytes = BASE64_URL_SAFE_NO_PAD.decode(text).ok()?;
+    /// Returns the value in a text from [`Signer::sign`], and the Unix time after which nothing may rely on it.
+    pub(super) fn verify<T: DeserializeOwned>(&self, text: &str) -> Option<(T, u64)> {
+        let (content, key) = self.authenticate(text)?;
+        Some((serde_json::from_slice(&content).ok()?, key.until))
+    }
+
+    /// Shortens the token to the lifetime of its key, which also limits the tokens that it is exchanged for.
+    fn verify_token(&self, text: &str) -> Option<Token> {
+        let (token, until): (Token, u64) = self.verify(text)?;
+        let made = token.made.min(until);
+        Some(Token { made, life: token.life.min(until - made), ..token })
+    }
+
+    /// Returns the signed content, and the key that signed it.
+    fn authenticate(&self, text: &str) -> Option<(Vec<u8>, &Key)> {
+        let mut bytes = BASE64_URL_SAFE_NO_PAD.decode(text).ok()?;
         let (content, tag) = bytes.split_last_chunk::<32>()?;
-        hmac::verify(&self.0, content, tag).ok()?;
-        serde_json::from_slice(content).ok()
+        let key = self.0.iter().find(|key| hmac::verify(&key.hmac, content, tag).is_ok())?;
+        bytes.truncate(content.len());
+        Some((bytes, key))
     }
 }
 

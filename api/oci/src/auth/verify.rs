@@ -18,7 +18,7 @@ use super::fingerprint::Fingerprint;
 use super::login::{Auth, AuthState, Expiry, Login, invalid_credentials};
 use super::scoped_robot::ScopedRobot;
 use super::sso_verify::log_in_again;
-use super::tokens::{Holder, Token};
+use super::tokens::{Holder, Signer, Token};
 use super::{expiry, robot};
 use crate::records::Record as _;
 
@@ -35,9 +35,12 @@ impl Auth {
     ) -> Result<Login, Error> {
         match kind {
             CredentialKind::Anonymous => Ok(ANONYMOUS),
-            CredentialKind::Admin => Ok(Login {
+            CredentialKind::Admin(hash) => Ok(Login {
                 caller: Caller::Admin,
-                holder: self.admin_fingerprint(auth_state).map(|fingerprint| Holder::Admin { fingerprint }),
+                holder: auth_state
+                    .signer
+                    .as_ref()
+                    .map(|signer| Holder::Admin { fingerprint: signer.fingerprint(&hash) }),
                 expiry: Expiry::Never,
             }),
             CredentialKind::RobotSecret { name, secret } if is_scoped_name(name) => {
@@ -163,7 +166,10 @@ impl Auth {
         Ok(match &token.holder {
             Holder::Nobody => Some(Caller::Anonymous),
             Holder::Admin { fingerprint } => {
-                (self.admin_fingerprint(auth_state) == Some(*fingerprint)).then_some(Caller::Admin)
+                let is_valid = |signer: &&Signer| {
+                    self.parts().admin_token.any(|hash| signer.is_fingerprint_of(*fingerprint, hash))
+                };
+                auth_state.signer.as_ref().filter(is_valid).map(|_| Caller::Admin)
             }
             Holder::User { name, fingerprint, loaded_at } => match &self.parts().settings.users {
                 Some(users) => {
@@ -201,10 +207,6 @@ impl Auth {
                     .then(|| Caller::Oidc(Arc::new(issued)))
             }
         })
-    }
-
-    fn admin_fingerprint(&self, auth_state: &AuthState) -> Option<Fingerprint> {
-        Some(auth_state.signer.as_ref()?.fingerprint(self.parts().admin_token.hash()))
     }
 }
 

@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use reqwest::RequestBuilder;
+use trow_api_oci::AdminToken;
 
 /// The default locations of the admin token, for `trow serve`, `trow dev` and the Debian package.
 pub(super) const TOKEN_FILES: [&str; 3] =
@@ -33,7 +34,9 @@ impl Credentials {
     /// Reads a file that contains a token or `NAME:SECRET`.
     pub(super) fn from_token_file(file: &Path) -> std::io::Result<Credentials> {
         let text = std::fs::read_to_string(file)?;
-        let text = text.trim_start_matches('\u{feff}').trim();
+        // During a rotation, admin.token has two.
+        let text = AdminToken::parse(&text)
+            .map_or_else(|_| text.trim_start_matches('\u{feff}').trim(), |tokens| tokens[0]);
         let (user, secret) = text.split_once(':').map_or((None, text), |(user, secret)| (Some(user), secret));
         Ok(Credentials {
             user: user.map(str::to_owned),

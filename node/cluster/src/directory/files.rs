@@ -14,7 +14,8 @@ use super::{ClusterDir, ClusterDirError};
 pub(super) const CA_CERT: &str = "ca.crt";
 pub(super) const CA_KEY: &str = "ca.key";
 pub(super) const JOIN_SECRET: &str = "join.secret";
-pub(super) const ADMIN_TOKEN: &str = "admin.token";
+/// The name of the file with the admin token.
+pub const ADMIN_TOKEN: &str = "admin.token";
 /// The shortest join secret or admin token that is accepted, in bytes.
 pub(super) const SECRET_MIN: usize = 16;
 

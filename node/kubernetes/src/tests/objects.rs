@@ -73,23 +73,23 @@ async fn a_node_that_starts_takes_the_token_that_people_put_into_the_secret() {
     let path = dir.path().join("cluster");
     let made = node.read_or_create_files().await.unwrap();
     directory::write_new(&path, &made).unwrap();
-    node.sync_admin_token(&path).await;
+    node.sync_admin_token(&path).await.unwrap();
     assert!(ClusterFiles::read(&path).unwrap() == made, "nothing changed");
 
     let other = ClusterFiles::generate().unwrap();
     let mut secret = api.object(SECRET).unwrap();
     secret["data"]["admin.token"] = BASE64_STANDARD.encode("a new token of enough letters").into();
     api.put(SECRET, secret);
-    node.sync_admin_token(&path).await;
+    node.sync_admin_token(&path).await.unwrap();
     let token = directory::open(&path).unwrap().admin_token().to_owned();
     assert_eq!(token, "a new token of enough letters");
 
     // Keys of another cluster change nothing, and neither does an API that does not answer.
     std::fs::remove_dir_all(&path).unwrap();
     directory::write_new(&path, &other).unwrap();
-    node.sync_admin_token(&path).await;
+    node.sync_admin_token(&path).await.unwrap();
     api.hang_up(true);
-    node.sync_admin_token(&path).await;
+    node.sync_admin_token(&path).await.unwrap();
     assert!(ClusterFiles::read(&path).unwrap() == other);
 }
 

@@ -2,12 +2,17 @@
 
 use std::sync::Arc;
 
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 use trow_api_oci::auth::AuthParts;
 use trow_api_oci::{AdminToken, Auth, AuthSettings};
 use trow_api_policy::access::oidc::TokenVerifier;
+use trow_auth::admin_token;
+use trow_cluster::directory::ADMIN_TOKEN;
 
 use super::cluster::Cluster;
 use super::disk::OnDisk;
+use crate::config::Config;
 
 pub(super) fn build(
     settings: &AuthSettings,
@@ -25,4 +30,17 @@ pub(super) fn build(
         audit: cluster.audit.clone(),
         settings: settings.clone(),
     })
+}
+
+/// Starts reloading the admin token, and the leader's task for the signing key.
+pub(super) fn start(
+    config: &Config,
+    auth: &Auth,
+    cluster: &Cluster,
+    closing: &CancellationToken,
+    tasks: &mut JoinSet<()>,
+) {
+    let file = config.cluster.dir.join(ADMIN_TOKEN);
+    tasks.spawn(admin_token::watch(auth.clone(), file, cluster.problems.clone(), closing.clone()));
+    tasks.spawn(auth.clone().retire_old_key());
 }

@@ -41,7 +41,8 @@ pub(super) async fn open(
     if let Some(secret) = kubernetes.cloned().map(ClusterSecret) {
         ensure_cluster_dir(&secret, &config.cluster.dir, config.ops_listen).await?;
         if config.has_own_cluster_dir() {
-            secret.sync_admin_token(&config.cluster.dir).await;
+            // The task that repeats this logs any failure.
+            let _ = secret.sync_admin_token(&config.cluster.dir).await;
         }
     }
     let cluster_dir = if config.cluster.join.is_empty() {

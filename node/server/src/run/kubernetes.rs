@@ -33,11 +33,14 @@ pub(super) fn start(
     content: &Content,
     webhook: (Trust, Arc<AtomicBool>),
     tasks: &mut JoinSet<()>,
-) -> anyhow::Result<()> {
+) {
     let (metadata, silence) = (&cluster.metadata, cluster.peers.since_contact_fn());
-    let copy = config.has_own_cluster_dir().then(|| ClusterFiles::read(&config.cluster.dir)).transpose()?;
+    let own_dir = config.has_own_cluster_dir().then(|| config.cluster.dir.clone());
     tasks.spawn(kubernetes.clone().poll_scale());
-    tasks.spawn(ClusterSecret(kubernetes.clone()).run(metadata.clone(), copy));
+    if let Some(dir) = own_dir.clone() {
+        tasks.spawn(ClusterSecret(kubernetes.clone()).watch_admin_token(dir));
+    }
+    tasks.spawn(ClusterSecret(kubernetes.clone()).run(metadata.clone(), own_dir));
     tasks.spawn(drain_orphans(kubernetes.clone(), metadata.clone(), silence));
     tasks.spawn(watch_spread(kubernetes.clone(), metadata.clone()));
     let (labels, state) = (NamespaceLabels(kubernetes.clone()), metadata.clone());
@@ -76,7 +79,6 @@ pub(super) fn start(
         let sources = WebhookSources { file, ca_bundle, is_open };
         tasks.spawn(WebhookConfigurations(kubernetes.clone()).run(metadata.clone(), sources, enforcement));
     }
-    Ok(())
 }
 
 /// Returns a future that completes when the Secret's keys change, for a node that has never been a member.

@@ -49,7 +49,7 @@ async fn until_removed(kubernetes: &Kubernetes, cluster: &Cluster) -> Result<(),
             emit_event(
                 kubernetes,
                 "Left",
-                &format!("{} has left the cluster; its volume may be deleted", peers.me().name),
+                &format!("{} has left the cluster; its volume may be deleted, and has the cluster's secrets until then (see docs/operations/rotate-secrets.md)", peers.me().name),
             )
             .await;
             return Ok(());

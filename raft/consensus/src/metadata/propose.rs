@@ -12,7 +12,9 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use trow_raft_types::command::ACCESS_LEVEL;
 use trow_raft_types::limits::{ENTRY_MAX, PROPOSALS_IN_FLIGHT};
-use trow_raft_types::{Applied, ClientRequest, Command, Origin, Planted, TagPatterns, Variant, codec};
+use trow_raft_types::{
+    Applied, ClientRequest, Command, Origin, Planted, TagPatterns, TokenSeed, Variant, codec,
+};
 
 use super::leader_client::{LeaderClient, Purpose};
 use super::leader_role::ProposalResult;
@@ -77,15 +79,16 @@ impl Proposer {
         fixed_tags: TagPatterns,
         purpose: Purpose,
     ) -> Result<Applied, ProposeError> {
-        let command = command.for_level(self.machine.view().level().unwrap_or_default());
+        let active = self.machine.view().level().unwrap_or_default();
+        let command = command.for_level(active);
         level::check(&self.machine, self.planted, command.level())?;
         let mut request = ClientRequest { immutable_tags: fixed_tags, ..ClientRequest::default() };
         if !request.immutable_tags.0.is_empty() {
             level::check(&self.machine, self.planted, ACCESS_LEVEL)?;
         }
         // Versions below this feature level reject entries that have an origin.
-        let has_level = |_: &Origin| self.machine.view().level().is_ok_and(|level| level >= ACCESS_LEVEL);
-        request.origin = Origin::current().filter(has_level).unwrap_or_default();
+        request.origin = Origin::current().filter(|_| active >= ACCESS_LEVEL).unwrap_or_default();
+        request.token_seed = command.replaces_token_seed(active).then(|| TokenSeed(rand::random()));
         let deadline = Instant::now() + WAIT_TIMEOUT;
         let number = tokio::time::timeout_at(deadline, self.sequence.next());
         let number = number.await.map_err(|_| ProposeError::Busy)?;

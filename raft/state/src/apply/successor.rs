@@ -6,8 +6,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use trow_raft_types::command::SYSTEM;
-use trow_raft_types::{BackupId, ClusterId, Digest, Member, MemberState, NodeId, PartitionId, Planted};
+use trow_raft_types::command::{CREDENTIALS_LEVEL, SYSTEM};
+use trow_raft_types::{
+    BackupId, ClusterId, Digest, Member, MemberState, NodeId, PartitionId, Planted, TokenSeed,
+};
 
 use super::{Context, members, partitions, retention};
 use crate::key::{self, Table, meta};
@@ -15,7 +17,7 @@ use crate::lineage::Ancestor;
 use crate::row::{BlobRow, Row as _, encode_member};
 use crate::rows::Rows;
 use crate::writer::Writer;
-use crate::{StateError, View};
+use crate::{StateError, View, token_seed};
 
 /// The parameters for bootstrapping the new cluster.
 pub struct SuccessorBootstrap {
@@ -27,6 +29,8 @@ pub struct SuccessorBootstrap {
     pub replaces: Ancestor,
     /// The founder's wall clock time, in Unix milliseconds.
     pub at: u64,
+    /// Replaces the seed that the lost nodes' disks have.
+    pub token_seed: TokenSeed,
     /// The first log index. `log_id` and `membership` are its log ID and membership, as encoded by consensus.
     pub index: u64,
     /// The encoded ID of the first log entry.
@@ -166,6 +170,7 @@ fn bootstrap(writer: &mut Writer<'_>, beginning: &SuccessorBootstrap) -> Result<
     ] {
         writer.set_number(Table::Meta, &meta::of_cluster(prefix, replaced.0), number)?;
     }
+    token_seed::replace(writer, cx.index, (cx.level >= CREDENTIALS_LEVEL).then_some(beginning.token_seed))?;
     // The founder may have been joining or leaving.
     if let Some(founder) = writer.member(beginning.founder)? {
         let founder = Member { state: MemberState::Active, ..founder };

@@ -38,6 +38,7 @@ fn beginning(index: u64) -> SuccessorBootstrap {
             committed: 1,
         },
         at: 0,
+        token_seed: trow_raft_types::TokenSeed([8; 32]),
         index,
         log_id,
         membership,

@@ -1,10 +1,10 @@
 //! Queries for the access policy, Kubernetes Roles, robot accounts and the delivery progress of event sinks.
 
 use super::View;
-use crate::StateError;
 use crate::key::{self, Table, meta};
 use crate::row::{PolicyRow, RobotRow, Row as _};
 use crate::rows::Rows as _;
+use crate::{StateError, StoredSeed};
 
 /// Revisions and counters for cheaply detecting changes that affect authorization.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,6 +17,8 @@ pub struct AccessVersions {
     pub robots: u64,
     /// The number of times all tokens were revoked.
     pub log_outs: u64,
+    /// The random part of the token signing key.
+    pub token_seed: Option<StoredSeed>,
 }
 
 impl View {
@@ -28,6 +30,7 @@ impl View {
             roles: number(meta::ROLES)?,
             robots: number(meta::ROBOTS)?,
             log_outs: number(meta::LOG_OUTS)?,
+            token_seed: StoredSeed::read(self)?,
         })
     }
 

@@ -3,8 +3,8 @@
 //! The matches have no wildcard, so a new command does not compile until it is classified.
 
 use super::{
-    ACCESS_LEVEL, BACKUP_LEVEL, Command, DATA_SAFETY_LEVEL, HISTORY_LEVEL, IMPORT_LEVEL, LEVEL, NewManifest,
-    RECLAIM_LEVEL, RECORDS_LEVEL, REPLICATION_LEVEL, SCAN_LEVEL, SHARED_RECORD_LEVEL,
+    ACCESS_LEVEL, BACKUP_LEVEL, CREDENTIALS_LEVEL, Command, DATA_SAFETY_LEVEL, HISTORY_LEVEL, IMPORT_LEVEL,
+    LEVEL, NewManifest, RECLAIM_LEVEL, RECORDS_LEVEL, REPLICATION_LEVEL, SCAN_LEVEL, SHARED_RECORD_LEVEL,
 };
 use crate::marks::Marks;
 use crate::replication::{CopyAction, RuleStep};
@@ -94,6 +94,17 @@ impl Command {
             | Command::SetLost { .. }
             | Command::SetLevel { .. }
             | Command::SetRf { .. } => 1,
+        }
+    }
+
+    /// Returns whether the command replaces the [`TokenSeed`](crate::TokenSeed) of a cluster at the level `active`.
+    pub fn replaces_token_seed(&self, active: u32) -> bool {
+        match self {
+            Command::Bootstrap { level, .. } | Command::SetLevel { level } => {
+                active < CREDENTIALS_LEVEL && *level >= CREDENTIALS_LEVEL
+            }
+            Command::LogOut => active >= CREDENTIALS_LEVEL,
+            _ => false,
         }
     }
 

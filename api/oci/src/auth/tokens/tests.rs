@@ -2,9 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use trow_raft_types::{Generation, Member, MemberState, NodeId};
+use trow_raft_consensus::Metadata;
+use trow_raft_state::StoredSeed;
+use trow_raft_types::command::{CREDENTIALS_LEVEL, SYSTEM};
+use trow_raft_types::{Command, Generation, Member, MemberState, NodeId, TokenSeed};
 
 use super::*;
+use crate::auth::signing_keys::{LEVEL, SigningKeys};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -34,12 +38,12 @@ async fn cluster(level: u32) -> (Metadata, tempfile::TempDir) {
 }
 
 /// Of a node with this secret.
-fn keys(metadata: &Metadata, secret: u8) -> SignerCache {
-    SignerCache::new(metadata.clone(), Arc::new(move |_, log_outs| [secret + log_outs as u8; 32]))
+fn keys(metadata: &Metadata, secret: u8) -> SigningKeys {
+    SigningKeys::new(metadata.clone(), Arc::new(move |_, log_outs| [secret + log_outs as u8; 32]), HOUR)
 }
 
 fn tokens(metadata: &Metadata, secret: u8) -> Signer {
-    keys(metadata, secret).signer(0).unwrap()
+    keys(metadata, secret).signer(0, None, clock::now_seconds).unwrap()
 }
 
 fn alice() -> Holder {
@@ -127,13 +131,13 @@ async fn a_token_fits_a_header_whatever_it_was_asked_for() {
 async fn a_login_ends_on_time_and_neither_kind_of_token_passes_for_the_other() {
     let (metadata, _dir) = cluster(LEVEL).await;
     let (keys, now) = (keys(&metadata, 1), SystemTime::now());
-    let signer = keys.signer(0).unwrap();
+    let signer = keys.signer(0, None, clock::now_seconds).unwrap();
     let (login, token) = (signer.issue_login(alice(), now, 60), signer.issue(alice(), &[], now, 60));
     assert!(signer.read_login(&login, now + Duration::from_secs(58)).is_some());
     assert_eq!(signer.read_login(&login, now + Duration::from_secs(61)), None);
     assert_eq!(signer.read_login(&format!("{LOGIN_PREFIX}{token}"), now), None);
     assert_eq!(signer.read(&login[LOGIN_PREFIX.len()..], false, now), None);
-    let after_log_out = keys.signer(1).unwrap();
+    let after_log_out = keys.signer(1, None, clock::now_seconds).unwrap();
     assert_eq!((after_log_out.read_login(&login, now), after_log_out.read(&token, false, now)), (None, None));
 }
 
@@ -151,4 +155,37 @@ async fn a_head_may_use_the_write_scopes_of_a_token_as_long_as_a_push() {
     assert_eq!(scopes_after(&both, 59).as_deref(), Some(&both[..]));
     assert_eq!(scopes_after(&both, 119), Some(vec![push]));
     assert_eq!((scopes_after(&both, 121), scopes_after(&[pull], 70)), (None, None));
+}
+
+#[tokio::test]
+async fn a_new_cluster_never_accepts_the_key_without_a_seed_and_a_revocation_replaces_the_seed() {
+    let ((metadata, _dir), now) = (cluster(CREDENTIALS_LEVEL).await, SystemTime::now());
+    let seed = || StoredSeed::read(&metadata.local()).unwrap().unwrap();
+    let (first, forged) = (seed(), tokens(&metadata, 1).issue_login(alice(), now, 60));
+    let signer = keys(&metadata, 1).signer(0, Some(first), clock::now_seconds).unwrap();
+    assert_eq!(signer.read_login(&forged, now), None);
+    metadata.propose(SYSTEM, Command::LogOut).await.unwrap();
+    assert_ne!(seed().seed, first.seed);
+}
+
+#[tokio::test]
+async fn after_an_upgrade_the_old_key_ends_with_the_longest_login_whatever_a_token_claims() {
+    let (metadata, _dir) = cluster(LEVEL).await;
+    let (keys, old, raised) = (keys(&metadata, 1), tokens(&metadata, 1), SystemTime::now());
+    let (start, hour) = (clock::seconds(raised), HOUR.as_secs());
+    let seed = StoredSeed { revision: 1, seed: TokenSeed([7; 32]), added_at: Some(start * 1000) };
+    let after = |seconds: u64| keys.signer(0, Some(seed), || start + seconds).unwrap();
+    let is_old = |signer: Signer| old.read_login(&signer.issue_login(alice(), raised, 60), raised).is_some();
+    assert!(is_old(after(0)), "a node that has not applied the seed accepts the first tokens");
+    assert!(!is_old(after(5)));
+    let session = old.issue_session(alice(), raised, 60);
+    assert_eq!(after(5).csrf_token(&session), old.csrf_token(&session));
+    for forged in
+        [old.issue_login(alice(), raised, u64::MAX), old.issue_login(alice(), raised + 100 * HOUR, 60)]
+    {
+        assert_eq!(after(5).read_login(&forged, raised).unwrap().expires_at(), start + hour);
+    }
+    let bearer = old.issue(alice(), &[], raised, u64::MAX);
+    assert!(after(hour - 1).read(&bearer, true, raised).is_some());
+    assert_eq!(after(hour).read(&bearer, true, raised), None);
 }
