@@ -69,7 +69,8 @@ impl<R> Call<R> {
 
     fn new<E: Endpoint<Response = R>>(endpoint: &E, body: Bytes) -> Call<R> {
         let is_change = E::METHOD != Method::GET
-            && [Access::ADMIN, Access::PerRepository, Access::Manager, Access::SsoUser].contains(&E::ACCESS);
+            && [Access::ADMIN, Access::PerRepository, Access::Manager, Access::SsoUser, Access::Person]
+                .contains(&E::ACCESS);
         Call { method: E::METHOD, uri: uri(endpoint), body, is_change, response: PhantomData }
     }
 }

@@ -43,6 +43,8 @@ pub enum Access {
     Manager,
     /// A single sign-on user with a console session or a token from `trow login`.
     SsoUser,
+    /// A single sign-on user as for [`Access::SsoUser`], or a user in `auth.htpasswd`.
+    Person,
     /// Any caller.
     Public,
 }

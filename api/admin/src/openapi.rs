@@ -122,6 +122,7 @@ fn operation(context: &mut GenContext, endpoint: &Description) -> Operation {
         Access::PerRepository => "pull".to_owned(),
         Access::Manager => "manage".to_owned(),
         Access::SsoUser => "sso".to_owned(),
+        Access::Person => "person".to_owned(),
         Access::Public => "none".to_owned(),
     };
     let body = content(context, endpoint.body).map(|content| RequestBody {
@@ -147,7 +148,11 @@ fn operation(context: &mut GenContext, endpoint: &Description) -> Operation {
             Access::PerRepository | Access::Public => [None, Some("bearer"), Some("basic")]
                 .map(|scheme| scheme.map(|name| (name.to_owned(), Vec::new())).into_iter().collect())
                 .into(),
-            Access::Cluster(_) | Access::Authenticated | Access::Manager | Access::SsoUser => Vec::new(),
+            Access::Cluster(_)
+            | Access::Authenticated
+            | Access::Manager
+            | Access::SsoUser
+            | Access::Person => Vec::new(),
         },
         extensions: [(PERMISSION.to_owned(), permission.into())].into_iter().collect(),
         ..Operation::default()

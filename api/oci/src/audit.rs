@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use trow_api_policy::access::Caller;
 use trow_api_policy::image_policy::{Decision, Mode};
 use trow_raft_types::{Reference, RepoName};
 
@@ -76,6 +77,8 @@ pub struct RequestEvent<'a> {
     /// The caller's name. `None` for a failed login with an unknown name, which may be a password typed into
     /// the wrong field.
     pub actor: Option<&'a str>,
+    /// The name of the personal access token that the caller used.
+    pub token: Option<&'a str>,
     /// The client's address.
     pub client_ip: Option<IpAddr>,
     /// The client's `User-Agent`.
@@ -129,12 +132,18 @@ impl DeniedObject<'_> {
     }
 }
 
-impl RequestEvent<'_> {
+impl<'a> RequestEvent<'a> {
+    /// Sets the actor and the token to those of `caller`.
+    pub fn by(self, caller: &'a Caller) -> Self {
+        RequestEvent { actor: Some(caller.name()), token: caller.token_name(), ..self }
+    }
+
     /// Creates an event of type `kind` with all other fields unset.
     pub fn new(kind: RequestKind) -> Self {
         RequestEvent {
             kind,
             actor: None,
+            token: None,
             client_ip: None,
             user_agent: None,
             registry: None,

@@ -3,6 +3,7 @@
 //! A policy is validated before it is set, so an invalid one never replaces the policy in effect.
 
 mod explain;
+mod logins;
 
 use std::time::{Duration, Instant};
 
@@ -48,6 +49,7 @@ pub(crate) fn routes(routes: &mut Scope<'_, Prefixes>) {
     routes.add(explain::explain);
     routes.add(explain::identity);
     routes.add(log_out);
+    routes.add(logins::end);
 }
 
 async fn get(r: Request<GetAccessPolicy, Prefixes>) -> Result<PolicyResponse, AdminError> {

@@ -2,6 +2,7 @@
 //!
 //! Only administrators reach the accounts of this module. All other requests go to `scoped`.
 
+pub(super) mod recipients;
 pub(super) mod scoped;
 
 use std::str::FromStr;
@@ -16,10 +17,11 @@ use trow_api_admin::types::access::{
 use trow_api_oci::Auth;
 use trow_api_oci::auth::robot::new_secret;
 use trow_api_policy::access::teams::is_scoped_name;
-use trow_api_policy::access::{Caller, ROBOT_PREFIX, RobotCaller, is_valid_name};
+use trow_api_policy::access::{Caller, Permissions, ROBOT_PREFIX, RobotCaller, is_valid_name};
 use trow_raft_consensus::blocking;
-use trow_raft_state::StateError;
+use trow_raft_state::{StateError, View};
 use trow_raft_types::clock::now;
+use trow_raft_types::command::CREDENTIALS_LEVEL;
 use trow_raft_types::{Command, Outcome, Rejection, Robot, RobotSecret};
 
 use super::blob::rfc3339;
@@ -78,7 +80,9 @@ async fn list(r: Request<ListRobots>) -> Result<RobotList, AdminError> {
     let read = move || {
         let mut robots = scoped::list(&view, &auth, &caller)?;
         if caller.is_admin() {
-            robots.extend(view.robots()?.iter().map(|(name, row)| document(name, &row.robot)));
+            for (name, row) in view.robots()? {
+                robots.push(document(&view, &auth, &name, &row.robot)?);
+            }
         }
         robots.sort_by(|a, b| a.name.cmp(&b.name));
         Ok::<_, StateError>(robots)
@@ -91,23 +95,28 @@ async fn create(r: Request<CreateRobot>) -> Result<Committed<RobotSecretResponse
         let (RobotName(name), asked) = (parsed(&r.parameters()?.name)?, r.json().await?);
         match asked.can.is_some() || asked.repos.is_some() {
             true => scoped::create(&r.auth, &r.permissions, &name, asked).await,
-            false if r.permissions.is_admin() => create_unscoped(&r.auth, r.actor(), name, asked).await,
+            false if r.permissions.is_admin() => create_unscoped(&r.auth, r.permissions.caller(), name, asked).await,
             false => Err(AdminError::Denied(
                 "only an administrator can create an account that the access policy applies to: specify --can and --repos".to_owned(),
             )),
         }
     };
-    work.await.map_err(|error| match error {
+    work.await.map_err(|error| into_response(&r, error))
+}
+
+/// Records a denial in the audit log.
+fn into_response<E>(r: &Request<E>, error: AdminError) -> Response {
+    match error {
         AdminError::Denied(why) => {
             r.auth.deny(&r.permissions, &r.head, &r.auth.client(&r.head), why).into_response()
         }
         other => other.into_response(),
-    })
+    }
 }
 
 async fn create_unscoped(
     auth: &Auth,
-    actor: &str,
+    caller: &Caller,
     name: String,
     asked: RobotRequest,
 ) -> Result<Committed<RobotSecretResponse>, AdminError> {
@@ -119,10 +128,11 @@ async fn create_unscoped(
             "{ROBOT_PREFIX}{name} is a user in auth.htpasswd: choose another name"
         )));
     }
-    let (life, (secret, hash)) = (lifetime::unlimited(&expires)?, new_secret());
+    let (life, actor) = (lifetime::unlimited(&expires)?, caller.name());
+    let (secret, stored) = issue(auth, caller, life)?;
     let robot = Robot {
         groups: groups(asked.groups.unwrap_or_default())?,
-        secret: RobotSecret { hash, expires_at: life.map(|life| now() + life) },
+        secret: stored,
         previous: None,
         secret_lifetime: life,
         created_at: now(),
@@ -131,7 +141,21 @@ async fn create_unscoped(
     put(auth, actor, (name, 0), robot, secret).await
 }
 
-async fn rotate(r: Request<RotateRobotSecret>) -> Result<Committed<RobotSecretResponse>, AdminError> {
+/// Generates a secret for the caller, and returns it with its stored form.
+fn issue(auth: &Auth, caller: &Caller, life: Option<u64>) -> Result<(String, RobotSecret), StateError> {
+    let (view, (secret, hash)) = (auth.parts().metadata.local(), new_secret());
+    let is_supported = view.level()? >= CREDENTIALS_LEVEL;
+    let recipient = is_supported.then(|| trow_api_oci::auth::recipients::of(&view, caller)).transpose()?;
+    Ok((secret, RobotSecret { hash, expires_at: life.map(|life| now() + life), recipient }))
+}
+
+async fn rotate(r: Request<RotateRobotSecret>) -> Result<Committed<RobotSecretResponse>, Response> {
+    replace_secret(&r).await.map_err(|error| into_response(&r, error))
+}
+
+async fn replace_secret(
+    r: &Request<RotateRobotSecret>,
+) -> Result<Committed<RobotSecretResponse>, AdminError> {
     let auth = &r.auth;
     let actor = r.actor();
     let (ExistingName(name), asked) = (parsed(&r.parameters()?.name)?, r.json().await?);
@@ -157,13 +181,14 @@ async fn rotate(r: Request<RotateRobotSecret>) -> Result<Committed<RobotSecretRe
         .await?
         .robot(&name)?
         .ok_or_else(|| unknown(&name))?;
-    let (old, (secret, hash)) = (row.robot, new_secret());
+    let old = row.robot;
     let life = asked.expires.as_deref().map_or(Ok(old.secret_lifetime), lifetime::unlimited)?;
+    let (secret, stored) = issue(auth, r.permissions.caller(), life)?;
     let until = (now() + overlap.unwrap_or(OVERLAP.as_millis() as u64))
         .min(old.secret.expires_at.unwrap_or(u64::MAX));
     let robot = Robot {
         groups: asked.groups.map_or(Ok(old.groups), groups)?,
-        secret: RobotSecret { hash, expires_at: life.map(|life| now() + life) },
+        secret: stored,
         // With no overlap, drop the old secret immediately, regardless of other nodes' clocks.
         previous: (overlap != Some(0)).then_some(RobotSecret { expires_at: Some(until), ..old.secret }),
         secret_lifetime: life,
@@ -180,7 +205,8 @@ async fn put(
     robot: Robot,
     secret: String,
 ) -> Result<Committed<RobotSecretResponse>, AdminError> {
-    let (metadata, shown) = (&auth.parts().metadata, document(&name, &robot));
+    let metadata = &auth.parts().metadata;
+    let shown = document(&metadata.local(), auth, &name, &robot)?;
     let applied = metadata.propose(actor, Command::PutRobot { name: name.clone(), base, robot }).await?;
     if let Outcome::Rejected(Rejection::RevisionDiffers { .. }) = applied.outcome {
         return Err(AdminError::Conflict(match base {
@@ -199,7 +225,8 @@ async fn put(
         "no rule matches {} or its groups yet, so it has only the permissions of `anyone`: see `trow access`",
         shown.name
     );
-    let warnings = (!is_named).then_some(warning).into_iter().chain(missed).collect();
+    let warnings =
+        (!is_named).then_some(warning).into_iter().chain(overlap_warning(&shown)).chain(missed).collect();
     Ok(commit_response(
         RobotSecretResponse { robot: shown, secret, warnings, log_id: applied.index },
         &applied,
@@ -227,21 +254,37 @@ async fn delete(r: Request<DeleteRobot>) -> Result<Committed<RobotDeletion>, Adm
     ))
 }
 
-fn document(name: &str, robot: &Robot) -> RobotAccount {
-    RobotAccount {
+fn overlap_warning(robot: &RobotAccount) -> Option<String> {
+    Some(format!("{}: rotate with --overlap 0s to revoke it now", robot.rotation_reason.as_ref()?))
+}
+
+fn document(view: &View, auth: &Auth, name: &str, robot: &Robot) -> Result<RobotAccount, StateError> {
+    let secrets = robot
+        .secrets_at(now())
+        .filter_map(|secret| Some((secret.recipient.clone()?, *secret == robot.secret)));
+    let lost_permission =
+        |recipient: &Permissions| (!recipient.is_admin()).then_some("is no longer an administrator");
+    Ok(RobotAccount {
         name: format!("{ROBOT_PREFIX}{name}"),
         groups: robot.groups.clone(),
         expires_at: robot.secret.expires_at.and_then(rfc3339),
         expired: robot.secret.expires_at.is_some_and(|end| end <= now()),
         previous_until: robot
             .previous
+            .as_ref()
             .and_then(|it| it.expires_at)
             .filter(|end| now() < *end)
             .and_then(rfc3339),
         created_at: rfc3339(robot.created_at),
         created_by: robot.created_by.clone(),
+        secret_issued_to: robot.secret.recipient.as_ref().map(|recipient| recipient.name.clone()),
+        rotation_reason: recipients::rotation_reason(
+            (view, auth, &auth.parts().rules.get()?),
+            secrets,
+            lost_permission,
+        )?,
         scoped: None,
-    }
+    })
 }
 
 fn unknown(name: &str) -> AdminError {

@@ -119,7 +119,8 @@ async fn serve(auth: Auth, access: Access, request: extract::Request, handler: H
         Ok(permissions) => permissions,
         Err(denied) => return denied.into_response(),
     };
-    let (origin, warning) = (auth.origin(&client), expiry::warning(permissions.caller()));
+    let origin = auth.origin(&client).with_token(permissions.caller().token_name().unwrap_or_default());
+    let warning = expiry::warning(permissions.caller());
     let mut response = match Path::<PathParameters>::from_request_parts(&mut head, &()).await {
         Ok(Path(path)) => origin.scope(handler(Authorized { auth, permissions, head, path, body })).await,
         Err(_) => AdminError::NoSuchPath.into_response(),
@@ -165,6 +166,14 @@ async fn authorize(
             other => {
                 let why =
                     "managing personal access tokens requires a single sign-on session: run `trow login`";
+                Err(auth.deny(&other, head, client, why.to_owned()))
+            }
+        },
+        Access::Person => match auth.identify(head, client).await? {
+            permissions if permissions.caller().is_person() => Ok(permissions),
+            other => {
+                let why = "only a person's login can end that person's logins. For a robot account or the admin token, \
+                    rotate the secret";
                 Err(auth.deny(&other, head, client, why.to_owned()))
             }
         },

@@ -24,7 +24,7 @@ use super::blob::rfc3339;
 use super::error::AdminError;
 use super::metadata::{Committed, READ_TIMEOUT, propagate_access, read_or_stale};
 use super::request::Request;
-use super::robots::scoped::issued_to;
+use super::robots::recipients::known_to;
 use super::router::Scope;
 use super::tokens;
 
@@ -66,12 +66,13 @@ async fn show(r: Request<GetSsoUser>) -> Result<SsoUserDetails, AdminError> {
     let ((view, stale), rules) = (read_or_stale(&r.metadata).await, r.auth.parts().rules.get()?);
     let read = move || {
         let user = find(&view, &rules, &name)?.value;
-        let names = names_of(&view, &user)?;
+        let (robots, robots_with_unknown_recipient) = known_to(&view, &names_of(&view, &user)?)?;
         Ok(SsoUserDetails {
             user: summary(&view, &rules, &user)?,
             suspended_at: user.suspended_at.and_then(rfc3339),
             tokens: user.tokens.iter().map(tokens::summary).collect(),
-            robots: issued_to(&view, &names)?,
+            robots,
+            robots_with_unknown_recipient,
             sub: user.sub,
             claims: user.claims,
             stale,
@@ -171,8 +172,11 @@ async fn change<E>(
     }
     warnings.extend(propagate_access(&r.metadata, index).await);
     let view = r.metadata.local();
-    let robots = blocking(move || issued_to(&view, &names)).await?;
-    Ok(Committed { body: SsoUserChange { name, robots, warnings, log_id: index }, index })
+    let (robots, robots_with_unknown_recipient) = blocking(move || known_to(&view, &names)).await?;
+    Ok(Committed {
+        body: SsoUserChange { name, robots, robots_with_unknown_recipient, warnings, log_id: index },
+        index,
+    })
 }
 
 /// The plan's result is the user's revision before the change.
@@ -200,7 +204,7 @@ fn names_of(view: &View, user: &SsoUser) -> Result<Vec<String>, StateError> {
 }
 
 /// Returns the user with this name, which may lack the provider's prefix.
-fn find(view: &View, rules: &AccessRules, name: &str) -> Result<Stored<SsoUser>, AdminError> {
+pub(super) fn find(view: &View, rules: &AccessRules, name: &str) -> Result<Stored<SsoUser>, AdminError> {
     let name = name.trim().to_ascii_lowercase();
     let prefixed = rules.login_provider().map(|(provider, _)| format!("{}:{name}", provider.name));
     for candidate in [&name].into_iter().chain(&prefixed) {

@@ -1,7 +1,7 @@
-//! `tokens`: a single sign-on user's own personal access tokens. A secret appears in one response only.
+//! `tokens`: the personal access tokens of single sign-on users. A secret appears in one response only.
 
 use trow_api_admin::audit::record::kind;
-use trow_api_admin::endpoints::sso::{CreateToken, ListTokens, RevokeToken};
+use trow_api_admin::endpoints::sso::{CreateToken, ListTokens, RevokeToken, RevokeUserToken};
 use trow_api_admin::text::human_duration;
 use trow_api_admin::types::access::RevocationResponse;
 use trow_api_admin::types::sso::{NewToken, TokenList, TokenSummary};
@@ -19,6 +19,7 @@ use super::lifetime::{self, DEFAULT_LIFETIME};
 use super::metadata::{Committed, propagate_access, read_or_stale};
 use super::request::Request;
 use super::router::Scope;
+use super::sso;
 
 /// The maximum number of tokens of one user.
 const TOKENS_MAX: usize = 20;
@@ -27,6 +28,7 @@ pub(crate) fn routes(routes: &mut Scope<'_>) {
     routes.add(list);
     routes.add(create);
     routes.add(revoke);
+    routes.add(revoke_for_user);
 }
 
 async fn list(r: Request<ListTokens>) -> Result<TokenList, AdminError> {
@@ -74,12 +76,29 @@ async fn create(r: Request<CreateToken>) -> Result<Committed<NewToken>, AdminErr
 
 async fn revoke(r: Request<RevokeToken>) -> Result<Committed<RevocationResponse>, AdminError> {
     let name = valid(r.parameters()?.name)?;
+    let unknown = |_: &str| format!("you have no token named {name}: see `trow token list`");
+    remove(&r, &name, |view| owner(&r, view), unknown).await
+}
+
+async fn revoke_for_user(r: Request<RevokeUserToken>) -> Result<Committed<RevocationResponse>, AdminError> {
+    let RevokeUserToken { user, token } = r.parameters()?;
+    let name = valid(token)?;
+    let unknown = |user: &str| format!("{user} has no token named {name}: see `trow sso show`");
+    remove(&r, &name, |view| sso::find(view, r.permissions.rules(), &user), unknown).await
+}
+
+/// Removes the token `name` of the user that `find` returns. `unknown` describes a user who has no such token.
+async fn remove<E>(
+    r: &Request<E>,
+    name: &str,
+    find: impl Fn(&View) -> Result<Stored<SsoUser>, AdminError>,
+    unknown: impl Fn(&str) -> String,
+) -> Result<Committed<RevocationResponse>, AdminError> {
     let plan = |view: &View| {
-        let Stored { revision, value: mut user } = owner(&r, view)?;
-        let unknown =
-            || AdminError::NotFound(format!("you have no token named {name}: see `trow token list`"));
+        let Stored { revision, value: mut user } = find(view)?;
+        let unknown = || AdminError::NotFound(unknown(&user.name));
         user.tokens.remove(user.tokens.iter().position(|token| token.name == name).ok_or_else(unknown)?);
-        let audit = Some(RecordAudit::new(kind::TOKEN, &user.name, "revoked").with_reason(&name));
+        let audit = Some(RecordAudit::new(kind::TOKEN, &user.name, "revoked").with_reason(name));
         Ok::<_, AdminError>(Update {
             changes: vec![user.put(&user_id(&user.name), revision)],
             audit,
@@ -127,6 +146,7 @@ pub(super) fn summary(token: &PersonalToken) -> TokenSummary {
         repos: token.repos.clone(),
         created_at: rfc3339(token.created_at),
         expires_at: rfc3339(token.expires_at),
+        last_used: token.last_used.and_then(rfc3339).and_then(|at| Some(at.split_once('T')?.0.to_owned())),
         expired: token.expires_at <= now(),
     }
 }

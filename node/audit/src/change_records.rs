@@ -28,6 +28,7 @@ pub(crate) fn write(cluster: ClusterId, record: &Record, to: &mut Vec<u8>) {
         let (kind, subject, details) = describe(change, *index);
         let data = RecordData {
             who: truncate(&record.actor, NAME_MAX),
+            token: origin.token.as_str().into(),
             from: origin.address.as_str().into(),
             agent: origin.agent.as_str().into(),
             node: node.as_ref().map_or("", |node| &node.name).into(),

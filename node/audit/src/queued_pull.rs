@@ -28,8 +28,8 @@ pub(crate) fn encode(to: &mut Vec<u8>, numbers: Header, request: &str, event: &R
         Some(IpAddr::V6(address)) => field(&address.octets()),
         None => field(&[]),
     }
-    let RequestEvent { actor: who, user_agent: agent, registry, repository, tag, digest, .. } = *event;
-    for text in [Some(request), who, agent, registry, repository, tag, digest] {
+    let RequestEvent { actor: who, token, user_agent: agent, registry, repository, tag, digest, .. } = *event;
+    for text in [Some(request), who, token, agent, registry, repository, tag, digest] {
         field(truncate(text.unwrap_or_default(), NAME_MAX).as_bytes());
     }
 }
@@ -46,12 +46,13 @@ pub(crate) fn decode<'a>(queued: &mut &'a [u8]) -> Option<(Header, &'a str, Requ
     let address = field()?;
     let from =
         <[u8; 4]>::try_from(address).map(IpAddr::from).or(<[u8; 16]>::try_from(address).map(IpAddr::from));
-    let [request, who, agent, registry, repository, tag, digest] =
+    let [request, who, token, agent, registry, repository, tag, digest] =
         std::array::from_fn(|_| std::str::from_utf8(field()?).ok());
     *queued = rest;
     let pull = RequestEvent::new(RequestKind::Pulled);
     let event = RequestEvent {
         actor: who,
+        token,
         client_ip: from.ok(),
         user_agent: agent,
         registry,
@@ -73,11 +74,11 @@ mod tests {
         #[test]
         fn a_pull_comes_back_as_it_was(
             (numbers, from) in any::<(Header, Option<IpAddr>)>(),
-            texts in prop::array::uniform7("(?s).{0,20}"),
+            texts in prop::array::uniform8("(?s).{0,20}"),
         ) {
-            let [request, who, agent, registry, repository, tag, digest] = texts.each_ref().map(|text| Some(&**text));
+            let [request, who, token, agent, registry, repository, tag, digest] = texts.each_ref().map(|text| Some(&**text));
             let pull = RequestEvent::new(RequestKind::Pulled);
-            let event = RequestEvent { actor: who, client_ip: from, user_agent: agent, registry, repository, tag, digest, ..pull };
+            let event = RequestEvent { actor: who, token, client_ip: from, user_agent: agent, registry, repository, tag, digest, ..pull };
             let mut queued = Vec::new();
             encode(&mut queued, numbers, request.unwrap(), &event);
             queued.extend_from_slice(b"{}\n");

@@ -164,6 +164,7 @@ fn describe<'a>(event: &RequestEvent<'a>, node: &'a str) -> (&'static str, Recor
     let is_dry_run = event.denied_object.is_some_and(|reviewed| reviewed.is_dry_run);
     let data = RecordData {
         who: text(event.actor, NAME_MAX),
+        token: text(event.token, HEADER_MAX),
         from: event.client_ip.map_or(Cow::Borrowed(""), |from| from.to_string().into()),
         agent: text(event.user_agent, HEADER_MAX),
         node: node.into(),

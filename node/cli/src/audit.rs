@@ -103,7 +103,7 @@ fn row(cells: [&str; 6]) -> String {
 fn describe(text: &[u8]) -> Result<String, Failure> {
     let line = AuditRecord::parse(text)
         .ok_or_else(|| Failure::Failed("invalid response from the server".to_owned()))?;
-    let RecordData { who, from, node, action, reason, outcome, .. } = &line.data;
+    let RecordData { who, token, from, node, action, reason, outcome, .. } = &line.data;
     let outcome = if matches!(&**outcome, "done" | "denied") { "" } else { outcome };
     let entries = line.data.first_log_id.zip(line.data.log_id);
     let what = [
@@ -114,6 +114,7 @@ fn describe(text: &[u8]) -> Result<String, Failure> {
         line.data.groups.as_ref().map(|groups| format!("groups [{}]", groups.join(" "))).unwrap_or_default(),
         entries.map(|(first, last)| format!("log entries {first} to {last}")).unwrap_or_default(),
         reason.to_string(),
+        if token.is_empty() { String::new() } else { format!("with the token {token}") },
         line.data.count.map(|count| format!("({count} more)")).unwrap_or_default(),
     ];
     let what = what.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ");

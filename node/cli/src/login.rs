@@ -1,7 +1,8 @@
-//! `trow login` and `trow logout`.
+//! `trow login`.
 
 mod browser;
 mod docker;
+mod logout;
 mod prompt;
 
 use std::path::PathBuf;
@@ -22,6 +23,7 @@ use super::escape::escape;
 use super::failure::Failure;
 use super::output::{Output, note, print_json, print_line};
 use browser::Proof;
+pub use logout::Logout;
 
 /// The longest lifetime that is recorded for a token, in seconds.
 const LIFETIME_MAX: u64 = 100 * 365 * 24 * 3600;
@@ -67,20 +69,6 @@ pub struct Login {
     /// Output format
     #[arg(long, short, default_value = "table")]
     output: Output,
-}
-
-/// `trow logout`.
-#[derive(Debug, Args)]
-pub struct Logout {
-    /// Host or URL of the registry [default: the server of the last login]
-    #[arg(env = "TROW_SERVER")]
-    server: Option<String>,
-    /// The same as SERVER, as other commands write it
-    #[arg(long = "server", value_name = "URL", hide = true)]
-    server_flag: Option<String>,
-    /// Remove the logins to all servers
-    #[arg(long)]
-    all: bool,
 }
 
 impl Login {
@@ -236,34 +224,4 @@ fn warn_if_overridden(base: &Url) {
         _ => return,
     };
     note(&format_args!("warning: commands do not use this login while {cause}"));
-}
-
-impl Logout {
-    pub(crate) fn run(self) -> Result<(), Failure> {
-        let mut logins = Logins::load()?;
-        let is_selected = |url: &Url| match self.server_flag.as_ref().or(self.server.as_ref()) {
-            _ if self.all => true,
-            Some(text) if text.contains("://") => {
-                Url::parse(text).is_ok_and(|it| it.origin() == url.origin())
-            }
-            Some(host) => {
-                Url::parse(&format!("{}://{host}", url.scheme())).is_ok_and(|it| it.origin() == url.origin())
-            }
-            None => logins.current().as_ref() == Some(url),
-        };
-        let selected: Vec<Url> = logins.servers().filter(is_selected).collect();
-        if selected.is_empty() {
-            return print_line("no such login is saved");
-        }
-        for url in &selected {
-            logins
-                .find(url)
-                .iter()
-                .filter(|login| login.in_docker)
-                .for_each(|login| docker::log_out(url, &login.token));
-            logins.remove(url);
-        }
-        logins.save()?;
-        selected.iter().try_for_each(|url| print_line(&format!("logged out of {}", address::display(url))))
-    }
 }

@@ -151,7 +151,8 @@ fn print_secret(new: &RobotSecretResponse, common: &Common) -> Result<(), Failur
 }
 
 fn table(list: &RobotList) -> String {
-    let mut unscoped = Table::new(["NAME", "GROUPS", "EXPIRES", "OLD SECRET UNTIL", "CREATED BY"]);
+    let mut unscoped =
+        Table::new(["NAME", "GROUPS", "EXPIRES", "OLD SECRET UNTIL", "CREATED BY", "SECRET ISSUED TO"]);
     let mut scoped = Table::new(["NAME", "PERMISSIONS", "EXPIRES", "OLD SECRET UNTIL", "SECRET ISSUED TO"]);
     for one in &list.robots {
         let expires = one.expires_at.as_deref().unwrap_or("never");
@@ -159,7 +160,15 @@ fn table(list: &RobotList) -> String {
         let (name, until) = (one.name.clone(), one.previous_until.clone().unwrap_or_default());
         match &one.scoped {
             None => {
-                unscoped.row([name, one.groups.join(", "), expires, until, escape(&one.created_by).into()])
+                let recipient = escape(one.secret_issued_to.as_deref().unwrap_or("unknown")).into();
+                unscoped.row([
+                    name,
+                    one.groups.join(", "),
+                    expires,
+                    until,
+                    escape(&one.created_by).into(),
+                    recipient,
+                ])
             }
             Some(it) => scoped.row([
                 name,
@@ -177,10 +186,16 @@ fn table(list: &RobotList) -> String {
 }
 
 fn advice(robot: &RobotAccount) -> Option<String> {
-    match robot.scoped.as_ref()? {
-        it if it.unmanaged => {
-            Some(format!("{} has no access: no rule lets anyone manage its repositories", robot.name))
-        }
-        it => Some(format!("rotate {}: {}", robot.name, escape(it.rotation_reason.as_ref()?))),
+    if robot.scoped.as_ref().is_some_and(|it| it.unmanaged) {
+        return Some(format!("{} has no access: no rule lets anyone manage its repositories", robot.name));
     }
+    let reason = robot.reason_to_rotate().map(escape);
+    if robot.scoped.as_ref().is_some_and(|it| it.partly_managed) {
+        let reason = reason.map(|reason| format!("; {reason}")).unwrap_or_default();
+        return Some(format!(
+            "you manage only some repositories of {}, so you can delete it but not rotate it{reason}",
+            robot.name
+        ));
+    }
+    Some(format!("rotate {}: {}", robot.name, reason?))
 }

@@ -89,15 +89,20 @@ impl Sso {
 
 fn report(change: &SsoUserChange, done: &str, common: &Common) -> Result<(), Failure> {
     change.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
-    common.print(change, |SsoUserChange { name, robots, .. }| match &robots[..] {
-        [] => format!("{done} {}", escape(name)),
-        robots => format!(
-            "{done} {}\n\nThis user received the secrets of these robot accounts, which still work. \
-             Replace each with `trow robot rotate NAME --overlap 0s`:\n  {}",
-            escape(name),
+    let section = |robots: &[String], what: &str| match robots {
+        [] => String::new(),
+        _ => format!(
+            "\n\n{what}. Replace each with `trow robot rotate NAME --overlap 0s`:\n  {}",
             robots.join("\n  ")
         ),
-    })
+    };
+    let received =
+        section(&change.robots, "This user received the secrets of these robot accounts, which still work");
+    let unknown = section(
+        &change.robots_with_unknown_recipient,
+        "This user created these robot accounts, and it is unknown who received their secrets",
+    );
+    common.print(change, |change| format!("{done} {}{received}{unknown}", escape(&change.name)))
 }
 
 fn format_expired(ExpiredUsers { users, .. }: &ExpiredUsers) -> String {
@@ -145,6 +150,10 @@ fn format_details(details: &SsoUserDetails) -> String {
         ("valid until", user.valid_until.clone()),
         ("rechecked", rechecked(user)),
         ("has secrets of", Some(details.robots.join(", ")).filter(|robots| !robots.is_empty())),
+        (
+            "may have secrets of",
+            Some(details.robots_with_unknown_recipient.join(", ")).filter(|robots| !robots.is_empty()),
+        ),
     ]);
     let mut claims = Table::new(["CLAIM", "VALUE"]);
     for (name, values) in &details.claims {

@@ -1,8 +1,8 @@
-//! `trow token`: manages the caller's personal access tokens.
+//! `trow token`: manages personal access tokens.
 
 use clap::Subcommand;
 use trow_api_admin::client::Call;
-use trow_api_admin::endpoints::sso::{CreateToken, ListTokens, RevokeToken};
+use trow_api_admin::endpoints::sso::{CreateToken, ListTokens, RevokeToken, RevokeUserToken};
 use trow_api_admin::types::sso::{TokenRequest, TokenSummary};
 use trow_api_policy::access::{Verb, is_valid_name};
 
@@ -32,7 +32,7 @@ pub enum Token {
         #[command(flatten)]
         common: Common,
     },
-    /// List your tokens and when they expire
+    /// List your tokens, when they expire and when they were last used
     List {
         #[command(flatten)]
         common: Common,
@@ -43,6 +43,9 @@ pub enum Token {
         /// Name of the token
         #[arg(value_parser = name)]
         name: String,
+        /// Revoke this user's token instead of your own, which requires `admin`
+        #[arg(long, value_name = "USER")]
+        user: Option<String>,
         #[command(flatten)]
         common: Common,
     },
@@ -73,8 +76,11 @@ impl Token {
                 let list = common.call(ListTokens {})?;
                 Failure::if_stale(list.stale, common.print(&list, |list| table(&list.tokens)))
             }
-            Token::Revoke { name, common } => {
-                let done = common.call(RevokeToken { name: name.clone() })?;
+            Token::Revoke { name, user, common } => {
+                let done = match user {
+                    Some(user) => common.call(RevokeUserToken { user, token: name.clone() })?,
+                    None => common.call(RevokeToken { name: name.clone() })?,
+                };
                 done.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
                 common.print(&done, |_| format!("revoked the token {name}"))
             }
@@ -83,7 +89,7 @@ impl Token {
 }
 
 pub(crate) fn table(tokens: &[TokenSummary]) -> String {
-    let mut table = Table::new(["TOKEN", "LIMITED TO", "EXPIRES", "CREATED"]);
+    let mut table = Table::new(["TOKEN", "LIMITED TO", "EXPIRES", "CREATED", "LAST USED"]);
     for token in tokens {
         let expires = token
             .expires_at
@@ -94,6 +100,7 @@ pub(crate) fn table(tokens: &[TokenSummary]) -> String {
             Some(describe(&token.can, &token.repos)),
             expires,
             token.created_at.clone(),
+            Some(token.last_used.as_deref().unwrap_or("none recorded").to_owned()),
         ]);
     }
     if tokens.is_empty() { "no personal access tokens".to_owned() } else { table.to_string() }

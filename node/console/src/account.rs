@@ -53,6 +53,10 @@ pub(crate) async fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
             (markup::copy("Trow", &format!("trow login -u {} {scheme}://{}", markup::shell_word(user), visit.host())))
         }
         (visit.form(&visit.link("logout", &[]), "acts", html! { button { "Log out" } }))
+        @if caller.is_person() {
+            p.soft { "If you have lost a device, end all your console sessions and command-line logins. Personal access tokens stay valid." }
+            (visit.form(&visit.link("logout", &[("everywhere", "true")]), "acts", visit.change_button("Log out everywhere", "danger")))
+        }
     };
     Ok(Reply::Page(Page::new(name, main).command("trow whoami".to_owned()).json(&GetIdentity {})))
 }

@@ -7,6 +7,7 @@ use axum::response::Response;
 use http::request::Parts;
 use http::{StatusCode, header};
 use maud::{Markup, html};
+use trow_api_admin::endpoints::access::EndOwnLogins;
 use trow_api_spec::Problem;
 use trow_raft_types::ClusterId;
 
@@ -59,12 +60,19 @@ pub(crate) async fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
     }
 }
 
-/// Handles `logout`. A copy of the cookie remains valid until it expires or `trow access revoke-sessions` runs.
-pub(crate) fn log_out(visit: &PageRequest) -> Reply {
-    match visit.is_post() {
-        true => Reply::Raw(with_cookie(visit, "./login", "", 0)),
-        false => Reply::SeeOther(visit.link("you", &[])),
+/// Handles `logout`. Without `everywhere`, a copy of the cookie remains valid until it expires.
+pub(crate) async fn log_out(visit: &PageRequest) -> Result<Reply, Failure> {
+    if !visit.is_post() {
+        return Ok(Reply::SeeOther(visit.link("you", &[])));
     }
+    if visit.field("everywhere").is_some() {
+        let warnings = visit.call(EndOwnLogins {}).await?.warnings;
+        if !warnings.is_empty() {
+            let said = html! { @for warning in &warnings { (markup::remark(markup::State::Warn, warning)) } };
+            return Ok(page(visit, "", said).into());
+        }
+    }
+    Ok(Reply::Raw(with_cookie(visit, "./login", "", 0)))
 }
 
 /// Renders the login form in place of a page that requires a login, and redirects back to it afterwards.

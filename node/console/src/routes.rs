@@ -102,7 +102,7 @@ pub(crate) async fn dispatch(visit: &PageRequest) -> Result<Reply, Failure> {
         _ => {}
     }
     match (path, Section::of(path)) {
-        ("logout", _) => Ok(login::log_out(visit)),
+        ("logout", _) => login::log_out(visit).boxed().await,
         ("you", _) => super::account::handle(visit).boxed().await,
         ("cli", _) => super::cli_login::handle(visit),
         ("", _) if !Section::Cluster.is_open_to(visit) && Section::Images.is_open_to(visit) => {

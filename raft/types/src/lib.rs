@@ -40,5 +40,5 @@ pub use push_order::{PushOrder, SourceOrder};
 pub use record::{RecordAudit, RecordChange, RecordClass, RecordKind};
 pub use repo_kind::RepoKind;
 pub use request::{ClientRequest, Origin, TagPatterns};
-pub use robot::{Robot, RobotSecret};
+pub use robot::{Recipient, Robot, RobotSecret};
 pub use token_seed::TokenSeed;

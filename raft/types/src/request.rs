@@ -3,11 +3,12 @@
 use crate::name::Tag;
 use crate::token_seed::TokenSeed;
 
-/// Maximum lengths of the fields of an [`Origin`], in bytes. They total less than 512.
+/// Maximum lengths of the fields of an [`Origin`], in bytes. They total less than 600.
 const ID_MAX: usize = 128;
 const ADDRESS_MAX: usize = 46;
 const AGENT_MAX: usize = 160;
 const REGISTRY_MAX: usize = 160;
+const TOKEN_MAX: usize = 64;
 
 /// The request context that a log entry stores alongside its command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,6 +32,8 @@ pub struct Origin {
     pub agent: String,
     /// The host name that the client used to reach this registry.
     pub registry: String,
+    /// The name of the personal access token that the client used.
+    pub token: String,
 }
 
 /// Tag patterns, in which `*` matches any substring.
@@ -44,13 +47,18 @@ tokio::task_local! {
 impl Origin {
     /// Creates an origin, truncating each field to its maximum length.
     pub fn new(id: &str, address: &str, agent: &str, registry: &str) -> Origin {
-        let cut = |text: &str, max| text[..text.floor_char_boundary(max)].to_owned();
         Origin {
             id: cut(id, ID_MAX),
             address: cut(address, ADDRESS_MAX),
             agent: cut(agent, AGENT_MAX),
             registry: cut(registry, REGISTRY_MAX),
+            token: String::new(),
         }
+    }
+
+    /// Sets the name of the personal access token.
+    pub fn with_token(self, name: &str) -> Origin {
+        Origin { token: cut(name, TOKEN_MAX), ..self }
     }
 
     /// Runs `work` with this origin attached to all its proposals. Spawned tasks do not inherit the scope.
@@ -62,6 +70,10 @@ impl Origin {
     pub fn current() -> Option<Origin> {
         CURRENT.try_with(Origin::clone).ok()
     }
+}
+
+fn cut(text: &str, max: usize) -> String {
+    text[..text.floor_char_boundary(max)].to_owned()
 }
 
 impl TagPatterns {

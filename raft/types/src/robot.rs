@@ -20,12 +20,25 @@ pub struct Robot {
 }
 
 /// The stored form of a robot account's secret.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RobotSecret {
     /// The SHA-256 of the secret.
     pub hash: [u8; 32],
     /// The expiry time, or `None` if the secret does not expire.
     pub expires_at: Option<u64>,
+    /// The caller who received the secret. Unknown below [`CREDENTIALS_LEVEL`](crate::command::CREDENTIALS_LEVEL).
+    pub recipient: Option<Recipient>,
+}
+
+/// The caller who received a secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Recipient {
+    /// The caller's name.
+    pub name: String,
+    /// The `sub` claim, if the caller is a single sign-on user.
+    pub sub: Option<String>,
+    /// Whether the caller is a user in `auth.htpasswd`.
+    pub is_local_user: bool,
 }
 
 impl Robot {

@@ -116,6 +116,9 @@ pub struct RecordData<'a> {
     /// The actor, or `system` for automatic actions.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub who: Cow<'a, str>,
+    /// The name of the personal access token that the actor used.
+    #[serde(borrow, skip_serializing_if = "str::is_empty")]
+    pub token: Cow<'a, str>,
     /// The client's IP address.
     #[serde(borrow, skip_serializing_if = "str::is_empty")]
     pub from: Cow<'a, str>,

@@ -69,9 +69,14 @@ endpoint!(GetIdentity: GET "whoami", Access::Authenticated, Empty => Json<Identi
 pub struct RevokeSessions {}
 endpoint!(RevokeSessions: POST "access/log-out", Access::ADMIN, Empty => Json<RevocationResponse>);
 
+/// Ends all of the caller's console sessions and login tokens. Personal access tokens stay valid.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct EndOwnLogins {}
+endpoint!(EndOwnLogins: DELETE "logins", Access::Person, Empty => Json<RevocationResponse>);
+
 /// Lists robot accounts.
 ///
-/// A caller who is not an administrator sees the scoped accounts whose repositories they all manage.
+/// A caller who is not an administrator sees the scoped accounts that can access a repository that they manage.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct ListRobots {}
 endpoint!(ListRobots: GET "robots", Access::Manager, Empty => Json<RobotList>);

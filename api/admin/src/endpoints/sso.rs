@@ -71,6 +71,17 @@ pub struct DeleteSsoUser {
 }
 endpoint!(DeleteSsoUser: DELETE "sso/user", Access::ADMIN, Empty => Json<SsoUserChange>);
 
+/// Revokes one of a user's personal access tokens.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RevokeUserToken {
+    /// The user's name, with or without the provider's prefix.
+    pub user: String,
+    /// The token's name.
+    pub token: String,
+}
+endpoint!(RevokeUserToken: DELETE "sso/user/token", Access::ADMIN, Empty => Json<RevocationResponse>);
+
 /// Lists the caller's personal access tokens.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct ListTokens {}

@@ -128,6 +128,13 @@ pub struct RobotAccount {
     pub created_at: Option<String>,
     /// The user who created the account.
     pub created_by: String,
+    /// The caller who received the current secret. Null if it is unknown, because an earlier version issued it.
+    #[serde(default)]
+    pub secret_issued_to: Option<String>,
+    /// Why the secret should be rotated, for example because the person who received it is blocked. Null if there is
+    /// no reason.
+    #[serde(default)]
+    pub rotation_reason: Option<String>,
     /// The details of a scoped account. Absent for other accounts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scoped: Option<ScopedAccount>,
@@ -142,13 +149,22 @@ pub struct ScopedAccount {
     pub can: Vec<Verb>,
     /// The repository patterns.
     pub repos: Vec<String>,
-    /// The caller who received the current secret.
+    /// The same as the account's `secret_issued_to`.
     pub secret_issued_to: String,
-    /// Why the secret should be rotated, for example because the person who received it is blocked. Null if there is
-    /// no reason.
+    /// The same as the account's `rotation_reason`.
     pub rotation_reason: Option<String>,
     /// Whether no rule lets anyone manage any of its repositories, so that it has no access to them.
     pub unmanaged: bool,
+    /// Whether the caller manages only some of its repositories, and so can delete it but not rotate its secret.
+    #[serde(default)]
+    pub partly_managed: bool,
+}
+
+impl RobotAccount {
+    /// Returns why the secret should be rotated. Nodes of earlier versions report that only for scoped accounts.
+    pub fn reason_to_rotate(&self) -> Option<&str> {
+        self.rotation_reason.as_deref().or(self.scoped.as_ref().and_then(|it| it.rotation_reason.as_deref()))
+    }
 }
 
 /// The request body of `PUT robots/<name>` and `POST robots/<name>/secret`.

@@ -57,8 +57,11 @@ pub struct SsoUserDetails {
     pub claims: BTreeMap<String, Vec<String>>,
     /// The personal access tokens.
     pub tokens: Vec<TokenSummary>,
-    /// The scoped robot accounts with a valid secret that this user received.
+    /// The robot accounts with a valid secret that this user received.
     pub robots: Vec<String>,
+    /// The robot accounts that this user created, if it is unknown who received a valid secret.
+    #[serde(default)]
+    pub robots_with_unknown_recipient: Vec<String>,
     /// Whether the response may be outdated because no quorum confirmed it.
     pub stale: bool,
 }
@@ -68,8 +71,11 @@ pub struct SsoUserDetails {
 pub struct SsoUserChange {
     /// The user's full name.
     pub name: String,
-    /// The scoped robot accounts with a valid secret that this user received. These secrets keep working.
+    /// The robot accounts with a valid secret that this user received. These secrets keep working.
     pub robots: Vec<String>,
+    /// The robot accounts that this user created, if it is unknown who received a valid secret.
+    #[serde(default)]
+    pub robots_with_unknown_recipient: Vec<String>,
     /// Warnings that name any members that have not confirmed the change.
     pub warnings: Vec<String>,
     /// The log index of the change, or of the earlier one if nothing changed.
@@ -109,6 +115,9 @@ pub struct TokenSummary {
     pub created_at: Option<String>,
     /// The expiry time.
     pub expires_at: Option<String>,
+    /// The UTC day of the last recorded use, such as `2027-01-31`. Null if none is recorded.
+    #[serde(default)]
+    pub last_used: Option<String>,
     /// Whether the token has expired.
     pub expired: bool,
 }

@@ -106,7 +106,7 @@ impl RequiredPermission {
                 "ask an administrator for permission"
             }
         };
-        let who = &sender.name;
+        let who = sender.caller.name();
         match sender.permissions.caller() {
             Caller::PersonalToken(token) => format!(
                 "{who} may not {what} {repo} with the personal access token {}: it allows {}, within the owner's permissions",
@@ -257,7 +257,7 @@ impl Authenticator {
             }
         };
         Ok(Sender {
-            name: caller.name().to_owned(),
+            caller: caller.clone(),
             permissions: auth_state.rules.permissions(caller),
             method: proof,
             scopes,
@@ -307,12 +307,10 @@ impl Authenticator {
 
     /// Records a denial in the audit log.
     pub(crate) fn record_denial(&self, request: &AccessRequest, sender: &Sender, why: &str) {
-        let (who, repository) = (Some(sender.name.as_str()), request.permission.repo().map(RepoName::as_str));
         let event = RequestEvent {
-            actor: who,
-            repository,
+            repository: request.permission.repo().map(RepoName::as_str),
             reason: Some(why),
-            ..request.client.audit_event(RequestKind::Denied)
+            ..request.client.audit_event(RequestKind::Denied).by(&sender.caller)
         };
         self.auth.parts().audit.record(&event);
     }

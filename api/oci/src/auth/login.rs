@@ -32,6 +32,7 @@ use super::scoped_robot::ScopedRobot;
 use super::settings::AuthSettings;
 use super::signing_keys::{SigningKeys, TokenKey};
 use super::sso_verify::UserCache;
+use super::token_use::TokenUses;
 use super::tokens::{Holder, Signer};
 use crate::audit::{AuditSink, RequestEvent, RequestKind, RequestTarget};
 use crate::current_rules::CurrentRules;
@@ -57,7 +58,7 @@ pub struct AuthParts {
 
 /// Authenticates callers. Cheap to clone.
 #[derive(Clone)]
-pub struct Auth(Arc<(AuthParts, SigningKeys, UserCache)>);
+pub struct Auth(Arc<(AuthParts, SigningKeys, UserCache, TokenUses)>);
 
 /// A snapshot of the replicated authentication state, used for the duration of one request.
 pub(super) struct AuthState {
@@ -98,7 +99,7 @@ impl Auth {
         if let Some(users) = &parts.settings.users {
             users.record_changes_in(parts.audit.clone());
         }
-        Auth(Arc::new((parts, tokens, UserCache::default())))
+        Auth(Arc::new((parts, tokens, UserCache::default(), TokenUses::default())))
     }
 
     /// Returns the dependencies.
@@ -106,9 +107,9 @@ impl Auth {
         &self.0.0
     }
 
-    /// Retires the signing key from before an upgrade when it is due, while this node is the leader. Never returns.
-    pub async fn retire_old_key(self) {
-        self.0.1.retire_old_key().await;
+    /// Stores the uses of personal access tokens, and retires the signing key from before an upgrade. Never returns.
+    pub async fn run(self) {
+        tokio::join!(self.token_uses().store(&self.parts().metadata), self.0.1.retire_old_key());
     }
 
     /// Identifies the client that sent a request.
@@ -185,7 +186,7 @@ impl Auth {
                 "permission denied for {who}: this requires the admin token or a rule with `cluster: [{right}]`{alternative}"
             ),
         };
-        self.record_denial(who, head, client, &why);
+        self.record_denial(permissions.caller(), head, client, &why);
         let has_any =
             ClusterPermission::ALL.iter().any(|(_, other)| permissions.decide_cluster(*other).is_some());
         let error = if has_any { Error::new(Problem::Denied, why) } else { unauthorized(why) };
@@ -204,7 +205,7 @@ impl Auth {
 
     /// Records a denial in the audit log, and returns 401 for an anonymous caller or 403 for any other.
     pub fn deny(&self, permissions: &Permissions, head: &Parts, client: &Client, why: String) -> Error {
-        self.record_denial(permissions.caller().name(), head, client, &why);
+        self.record_denial(permissions.caller(), head, client, &why);
         if *permissions.caller() == Caller::Anonymous {
             unauthorized(why)
         } else {
@@ -212,13 +213,10 @@ impl Auth {
         }
     }
 
-    fn record_denial(&self, actor: &str, head: &Parts, client: &Client, why: &str) {
+    fn record_denial(&self, caller: &Caller, head: &Parts, client: &Client, why: &str) {
         let reason = format!("{} {}: {why}", head.method, head.uri.path());
-        let event = RequestEvent {
-            actor: Some(actor),
-            reason: Some(&reason),
-            ..client.audit_event(RequestKind::Denied)
-        };
+        let event =
+            RequestEvent { reason: Some(&reason), ..client.audit_event(RequestKind::Denied).by(caller) };
         let target = head.extensions.get::<RequestTarget>();
         self.parts().audit.record(&target.map_or(event, |target| target.add_to(event)));
     }
@@ -250,6 +248,10 @@ impl Auth {
 
     pub(super) fn user_cache(&self) -> &UserCache {
         &self.0.2
+    }
+
+    pub(super) fn token_uses(&self) -> &TokenUses {
+        &self.0.3
     }
 
     pub(super) fn state(&self) -> Result<AuthState, StateError> {

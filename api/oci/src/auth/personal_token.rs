@@ -27,6 +27,8 @@ pub struct PersonalToken {
     pub created_at: u64,
     /// The expiry time.
     pub expires_at: u64,
+    /// The start of the UTC day on which the token was last used, if a use was recorded.
+    pub last_used: Option<u64>,
     /// The fields of later versions.
     #[serde(flatten)]
     pub unknown: UnknownFields,

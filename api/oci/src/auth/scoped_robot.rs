@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use trow_api_policy::access::{ROBOT_PREFIX, Restriction, ScopedRobotCaller, Verb};
-use trow_raft_types::{RecordClass, RecordKind};
+use trow_raft_types::{Recipient, RecordClass, RecordKind};
 
 use crate::records::{Record, UnknownFields};
 
@@ -79,6 +79,15 @@ impl ScopedRobot {
 }
 
 impl ScopedSecret {
+    /// Returns the caller who received the secret.
+    pub fn recipient(&self) -> Recipient {
+        Recipient {
+            name: self.issued_to.clone(),
+            sub: self.issued_to_sub.clone(),
+            is_local_user: self.issued_to_local_user,
+        }
+    }
+
     pub(super) fn hash_bytes(&self) -> Vec<u8> {
         hex::decode(&self.hash).unwrap_or_default()
     }

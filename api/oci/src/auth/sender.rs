@@ -1,6 +1,6 @@
 //! The authenticated sender of a `/v2` request, with its permissions and token scopes.
 
-use trow_api_policy::access::{Permissions, Verb};
+use trow_api_policy::access::{Caller, Permissions, Verb};
 use trow_raft_types::RepoName;
 
 use super::challenge::TokenError;
@@ -11,8 +11,8 @@ use super::scope::{Resource, Scope};
 pub struct Sender {
     /// The effective permissions. These are the anonymous ones if the token's scopes do not cover the request.
     pub(crate) permissions: Permissions,
-    /// The name of the account that the credentials or token belong to.
-    pub(crate) name: String,
+    /// The caller that the credentials or token belong to.
+    pub(crate) caller: Caller,
     pub(crate) method: AuthMethod,
     /// The scopes of the token.
     pub(super) scopes: Vec<Scope>,

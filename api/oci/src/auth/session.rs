@@ -55,11 +55,7 @@ impl Auth {
         if matches!(caller, Caller::PersonalToken(_)) {
             let why = "a personal access token cannot open the console: use single sign-on";
             let event = client.audit_event(RequestKind::LoginFailed);
-            self.parts().audit.record(&RequestEvent {
-                actor: Some(caller.name()),
-                reason: Some(why),
-                ..event
-            });
+            self.parts().audit.record(&RequestEvent { reason: Some(why), ..event.by(&caller) });
             return Err(unauthorized(why));
         }
         admit_login(self, &auth_state.rules.permissions(caller), client)?;

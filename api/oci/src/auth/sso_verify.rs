@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use subtle::ConstantTimeEq as _;
@@ -16,6 +17,7 @@ use super::challenge::unauthorized;
 use super::fingerprint::Fingerprint;
 use super::login::{Auth, AuthState, Expiry, Login, invalid_credentials};
 use super::sso_user::SsoUser;
+use super::token_use::day_of;
 use super::tokens::Holder;
 use super::{expiry, personal_token, robot};
 use crate::records::{Record as _, Stored};
@@ -40,7 +42,14 @@ struct CachedUser {
     fingerprint: Fingerprint,
     /// 0 if the user is blocked or belongs to another provider.
     valid_until: u64,
-    tokens: Vec<(Vec<u8>, Arc<PersonalTokenCaller>)>,
+    tokens: Vec<CachedToken>,
+}
+
+struct CachedToken {
+    hash: Vec<u8>,
+    caller: Arc<PersonalTokenCaller>,
+    /// The day of the last use that is stored or queued.
+    last_used: AtomicU64,
 }
 
 impl UserCache {
@@ -70,10 +79,11 @@ impl CachedUser {
         let tokens = user.tokens.iter().filter_map(|token| {
             let restriction = Restriction::parse(&token.can, &token.repos).ok()?;
             let (owner, name, expires_at) = (identity.clone(), token.name.clone(), token.expires_at);
-            Some((
-                hex::decode(&token.hash).ok()?,
-                Arc::new(PersonalTokenCaller { owner, name, restriction, expires_at }),
-            ))
+            Some(CachedToken {
+                hash: hex::decode(&token.hash).ok()?,
+                caller: Arc::new(PersonalTokenCaller { owner, name, restriction, expires_at }),
+                last_used: token.last_used.unwrap_or(0).into(),
+            })
         });
         CachedUser {
             revision: *revision,
@@ -117,22 +127,32 @@ impl Auth {
         let Some(user) = self.sso_user(auth_state, id)?.filter(|user| user.is_valid()) else {
             return Ok(None);
         };
-        let found = user.tokens.iter().find(|(hash, _)| Fingerprint::from_hash(hash) == fingerprint);
-        Ok(found
-            .filter(|(_, token)| clock::now() < token.expires_at)
-            .map(|(_, token)| Caller::PersonalToken(token.clone())))
+        let found = user.tokens.iter().find(|token| Fingerprint::from_hash(&token.hash) == fingerprint);
+        let now = clock::now();
+        Ok(found.filter(|token| now < token.caller.expires_at).map(|token| self.use_token(id, token, now)))
+    }
+
+    /// Returns the caller of a valid token, and queues its first use of the day.
+    fn use_token(&self, id: &str, token: &CachedToken, now: u64) -> Caller {
+        let today = day_of(now);
+        if token.last_used.load(Ordering::Relaxed) < today {
+            token.last_used.store(today, Ordering::Relaxed);
+            self.token_uses().add(id, &token.hash, today);
+        }
+        Caller::PersonalToken(token.caller.clone())
     }
 
     pub(super) fn check_personal_token(&self, auth_state: &AuthState, text: &str) -> Result<Login, Error> {
         let id = personal_token::owner_id(text).ok_or_else(invalid_credentials)?;
         let (user, hash) =
             (self.sso_user(auth_state, id)?.ok_or_else(invalid_credentials)?, robot::hash(text.as_bytes()));
-        let (_, token) = user
+        let found = user
             .tokens
             .iter()
-            .find(|(known, _)| known.ct_eq(&hash).into())
+            .find(|token| token.hash.ct_eq(&hash).into())
             .ok_or_else(invalid_credentials)?;
-        if token.expires_at <= clock::now() {
+        let (token, now) = (&found.caller, clock::now());
+        if token.expires_at <= now {
             return Err(unauthorized(format!(
                 "the personal access token {} expired at {}: create a new one with `trow token create`",
                 token.name,
@@ -147,11 +167,7 @@ impl Auth {
             return Err(log_in_again(&auth_state.rules, &why));
         }
         let holder = Holder::PersonalToken { id: id.to_owned(), fingerprint: Fingerprint::from_hash(&hash) };
-        Ok(Login {
-            caller: Caller::PersonalToken(token.clone()),
-            holder: Some(holder),
-            expiry: Expiry::Never,
-        })
+        Ok(Login { caller: self.use_token(id, found, now), holder: Some(holder), expiry: Expiry::Never })
     }
 }
 

@@ -135,7 +135,7 @@ pub(super) fn admit_login(auth: &Auth, permissions: &Permissions, client: &Clien
         return Ok(());
     }
     if permissions.is_authenticated() {
-        trail.record(&RequestEvent { actor: Some(who), ..client.audit_event(RequestKind::LoggedIn) });
+        trail.record(&client.audit_event(RequestKind::LoggedIn).by(permissions.caller()));
         return Ok(());
     }
     let remedy = match permissions.caller() {
@@ -144,9 +144,8 @@ pub(super) fn admit_login(auth: &Auth, permissions: &Permissions, client: &Clien
     };
     let why = format!("the token is valid, but no access rule matches {who}: {remedy}");
     trail.record(&RequestEvent {
-        actor: Some(who),
         reason: Some(&why),
-        ..client.audit_event(RequestKind::LoginFailed)
+        ..client.audit_event(RequestKind::LoginFailed).by(permissions.caller())
     });
     Err(unauthorized(why))
 }

@@ -4,6 +4,7 @@
 //! derive the same signing key, so each issues and verifies tokens locally, without a quorum. Node clocks may
 //! differ by up to [`SKEW`].
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -41,6 +42,9 @@ pub(super) enum Holder {
         /// When the issuing node loaded the htpasswd file, in Unix microseconds. Earlier versions omit it.
         #[serde(default, rename = "loaded", skip_serializing_if = "Option::is_none")]
         loaded_at: Option<u64>,
+        /// The log index at which the user last ended their logins.
+        #[serde(default, rename = "ended", skip_serializing_if = "Option::is_none")]
+        ended_at: Option<NonZeroU64>,
     },
     /// The administrator, and the fingerprint of the admin token.
     Admin {

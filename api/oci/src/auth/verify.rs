@@ -19,7 +19,7 @@ use super::login::{Auth, AuthState, Expiry, Login, invalid_credentials};
 use super::scoped_robot::ScopedRobot;
 use super::sso_verify::log_in_again;
 use super::tokens::{Holder, Signer, Token};
-use super::{expiry, robot};
+use super::{expiry, local_logins, robot};
 use crate::records::Record as _;
 
 const ANONYMOUS: Login =
@@ -85,10 +85,12 @@ impl Auth {
             // Credentials are ignored if logins are not configured.
             return if auth_state.has_logins { Err(invalid_credentials()) } else { Ok(ANONYMOUS) };
         };
+        let ended_at = local_logins::ended_at(&self.parts().metadata.local(), user)?;
         let holder = users.fingerprint(user).map(|(fingerprint, at)| Holder::User {
             name: user.to_owned(),
             fingerprint,
             loaded_at: Some(at),
+            ended_at,
         });
         match users.verify(user, password, client.from).await {
             Ok(true) => Ok(Login { caller: Caller::User(user.into()), holder, expiry: Expiry::Never }),
@@ -171,10 +173,11 @@ impl Auth {
                 };
                 auth_state.signer.as_ref().filter(is_valid).map(|_| Caller::Admin)
             }
-            Holder::User { name, fingerprint, loaded_at } => match &self.parts().settings.users {
+            Holder::User { name, fingerprint, loaded_at, ended_at } => match &self.parts().settings.users {
                 Some(users) => {
                     let loaded_at = loaded_at.filter(|_| token.is_fresh(SystemTime::now()));
-                    let is_valid = users.accepts(name, *fingerprint, loaded_at);
+                    let is_valid = users.accepts(name, *fingerprint, loaded_at)
+                        && local_logins::ended_at(&self.parts().metadata.local(), name)? <= *ended_at;
                     is_valid.then(|| Caller::User(name.as_str().into()))
                 }
                 // A password would likewise be ignored or rejected.

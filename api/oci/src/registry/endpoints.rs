@@ -154,7 +154,7 @@ impl Endpoints {
     ) -> Result<Response, Error> {
         let (metadata, reader, request, method) = (&self.metadata, &self.reader, &head.headers, &head.method);
         let reads = method == Method::HEAD || method == Method::GET;
-        let actor = sender.name.as_str();
+        let actor = sender.caller.name();
         if !reads
             && route.repo().is_some_and(RepoName::is_imported)
             && metadata.check_level(IMPORT_LEVEL).is_err()

@@ -83,7 +83,7 @@ impl Mount<'_> {
         };
         let Some(from) = source.value else { return Ok(None) };
         let command = Command::MountBlob { from, to: self.repo.clone(), digest: *digest };
-        match propose(self.metadata, &self.sender.name, command).await {
+        match propose(self.metadata, self.sender.caller.name(), command).await {
             Ok(index) => Ok(Some(index)),
             // The blob was deleted concurrently.
             Err(error)
@@ -123,7 +123,7 @@ impl Mount<'_> {
         }
         let (size, evidence) = self.sources.upstreams.make_durable(name, digest).await?;
         let command = Command::CommitBlob { repo: self.repo.clone(), digest: *digest, size, evidence };
-        match propose(self.metadata, &self.sender.name, command).await {
+        match propose(self.metadata, self.sender.caller.name(), command).await {
             Ok(index) => Some(index),
             Err(error) => {
                 tracing::debug!(%digest, ?error, "failed to mount cached blob");

@@ -43,7 +43,7 @@ impl PullRecorder {
         let ignored = self.ignored.read();
         !request.contains_key(headers::IGNORE_PULL)
             && !request.contains_key(headers::REPLICATION)
-            && !ignored.contains(&sender.name, sender.permissions.groups())
+            && !ignored.contains(sender.caller.name(), sender.permissions.groups())
     }
 
     pub(crate) fn record(&self, digest: Digest) {

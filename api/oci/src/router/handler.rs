@@ -192,7 +192,11 @@ impl Handler {
             return Ok(ollama::adapt(&head, &access.client, response));
         }
         // A write runs to completion even if the client disconnects.
-        let origin = self.authenticator.auth.origin(&access.client);
+        let origin = self
+            .authenticator
+            .auth
+            .origin(&access.client)
+            .with_token(sender.caller.token_name().unwrap_or_default());
         let work = async move {
             let response = self.dispatch(&access, &sender, request, &head, body).await;
             Ok(ollama::adapt(&head, &access.client, response))
@@ -287,11 +291,10 @@ impl Handler {
         let imported_in = response.extensions().get().map(|ImportedIn(repo)| repo);
         let repository = imported_in.or(access.permission.repo()).map(RepoName::as_str);
         let event = RequestEvent {
-            actor: Some(sender.name.as_str()),
             repository,
             tag,
             digest,
-            ..access.client.audit_event(RequestKind::Pulled)
+            ..access.client.audit_event(RequestKind::Pulled).by(&sender.caller)
         };
         self.authenticator.auth.parts().audit.record(&event);
     }

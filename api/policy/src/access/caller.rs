@@ -96,6 +96,11 @@ impl Caller {
         }
     }
 
+    /// Returns the name of the personal access token that the caller used.
+    pub fn token_name(&self) -> Option<&str> {
+        if let Caller::PersonalToken(token) = self { Some(&token.name) } else { None }
+    }
+
     /// Returns the limit on the permissions of a personal access token or a scoped robot account.
     #[deny(clippy::wildcard_enum_match_arm)]
     pub fn restriction(&self) -> Option<&Restriction> {
@@ -112,7 +117,7 @@ impl Caller {
     }
 
     /// Returns whether a person is using their own password or session. Only they can use `manage`.
-    pub(super) fn is_person(&self) -> bool {
+    pub fn is_person(&self) -> bool {
         matches!(self, Caller::User(_) | Caller::Sso(_))
     }
 

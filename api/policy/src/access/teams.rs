@@ -87,6 +87,19 @@ impl Rule {
         Some(if is_whole { String::new() } else { format!("{repos:?} except {except:?}") })
     }
 
+    /// Returns whether the rule applies to a part of `pattern`.
+    fn reaches(&self, pattern: &RepoPattern, values: Placeholders<'_>) -> bool {
+        resolved(&self.repos, values).filter(|own| own.overlaps(pattern)).any(|own| {
+            // The common part has no pattern of its own unless one contains the other.
+            let excludes = |except: RepoPattern| match (own.contains(pattern), pattern.contains(&own)) {
+                (true, _) => except.contains(pattern),
+                (_, true) => except.contains(&own),
+                _ => except.overlaps(pattern) && except.overlaps(&own),
+            };
+            !resolved(&self.except, values).any(excludes)
+        })
+    }
+
     fn depends_on_user(&self) -> bool {
         self.repos.iter().chain(&self.except).any(RepoPattern::has_user)
     }
@@ -208,6 +221,12 @@ impl Permissions {
             });
         }
         Ok(())
+    }
+
+    /// Returns whether the caller manages some repository that `restriction` can match.
+    pub fn manages_part_of(&self, restriction: &Restriction) -> bool {
+        let values = self.placeholders();
+        self.manage_rules().any(|rule| restriction.repos.iter().any(|pattern| rule.reaches(pattern, values)))
     }
 
     fn manage_rules(&self) -> impl Iterator<Item = &Rule> {

@@ -1,6 +1,7 @@
 //! The robot accounts that teams manage.
 //!
-//! **Invariant:** to a caller who does not manage all of an account's repositories, the account does not exist.
+//! - **Invariant:** to a caller who manages none of an account's repositories, the account does not exist.
+//! - **Invariant:** only a caller who manages all of them gets a secret.
 
 mod report;
 
@@ -8,22 +9,22 @@ use serde::{Deserialize, Serialize};
 use trow_api_admin::audit::record::kind;
 use trow_api_admin::types::access::{RobotDeletion, RobotRequest, RobotSecretResponse};
 use trow_api_oci::Auth;
+use trow_api_oci::auth::recipients;
 use trow_api_oci::auth::robot::new_secret;
 use trow_api_oci::auth::scoped_robot::{ScopedRobot, ScopedSecret};
-use trow_api_oci::auth::sso_user::{SsoUser, user_id};
 use trow_api_oci::records::{self, Record, Stored, UnknownFields, Update};
 use trow_api_policy::access::teams::{account_name, is_scoped_name};
-use trow_api_policy::access::{Caller, Permissions, ROBOT_PREFIX, Restriction};
+use trow_api_policy::access::{Permissions, ROBOT_PREFIX, Restriction};
 use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::clock::now;
-use trow_raft_types::{RecordAudit, RecordChange, RecordClass, RecordKind};
+use trow_raft_types::{Recipient, RecordAudit, RecordChange, RecordClass, RecordKind};
 
-use super::unknown;
+use super::{overlap_warning, unknown};
 use crate::error::AdminError;
 use crate::lifetime::{self, DEFAULT_LIFETIME};
 use crate::metadata::{Committed, READ_BEFORE_WRITE_TIMEOUT, propagate_access};
-pub(crate) use report::{issued_to, list, manager_changes};
+pub(crate) use report::{list, manager_changes};
 
 /// The maximum number of accounts in one scope.
 const ACCOUNTS_MAX: u64 = 100;
@@ -82,7 +83,8 @@ pub(super) async fn create(
         changes.push(account.put(&key, 0));
         Ok(Update { changes, audit: Some(audit(&key, "created", &account)), result: (account, secret) })
     };
-    respond(auth, &key, records::update(&auth.parts().metadata, caller.caller().name(), plan).await?).await
+    respond(auth, caller, &key, records::update(&auth.parts().metadata, caller.caller().name(), plan).await?)
+        .await
 }
 
 /// Replaces the secret. The previous one remains valid for `overlap` milliseconds.
@@ -97,6 +99,12 @@ pub(super) async fn rotate(
     let key = resolve(auth, caller, name).await?;
     let plan = |view: &View| {
         let Stored { revision, value: old } = find(view, caller, &key)?;
+        if !manages_all(&old, caller) {
+            return Err(AdminError::Denied(format!(
+                "{} manages only some repositories of {ROBOT_PREFIX}{key}, and so cannot get its secret: create an account with narrower patterns, and delete this one",
+                caller.caller().name()
+            )));
+        }
         let life = lifetime::limited(auth, asked.expires.as_deref(), old.secret_lifetime)?;
         let (secret, stored) = issue(view, caller, life)?;
         let until = (now() + overlap).min(old.secret.expires_at);
@@ -104,9 +112,10 @@ pub(super) async fn rotate(
         let previous = (overlap > 0).then_some(ScopedSecret { expires_at: until, ..old.secret });
         let account = ScopedRobot { secret: stored, previous, secret_lifetime: life, ..old };
         let (changes, audit) = (vec![account.put(&key, revision)], Some(audit(&key, "rotated", &account)));
-        Ok::<_, AdminError>(Update { changes, audit, result: (account, secret) })
+        Ok(Update { changes, audit, result: (account, secret) })
     };
-    respond(auth, &key, records::update(&auth.parts().metadata, caller.caller().name(), plan).await?).await
+    respond(auth, caller, &key, records::update(&auth.parts().metadata, caller.caller().name(), plan).await?)
+        .await
 }
 
 pub(super) async fn delete(
@@ -131,6 +140,10 @@ pub(super) async fn delete(
 }
 
 fn is_visible(account: &ScopedRobot, caller: &Permissions) -> bool {
+    manages_all(account, caller) || account.restriction().is_some_and(|it| caller.manages_part_of(&it))
+}
+
+fn manages_all(account: &ScopedRobot, caller: &Permissions) -> bool {
     caller.is_admin() || account.restriction().is_some_and(|it| caller.check_manages(&it).is_ok())
 }
 
@@ -140,7 +153,8 @@ fn find(view: &View, caller: &Permissions, key: &str) -> Result<Stored<ScopedRob
         .ok_or_else(|| unknown(key))
 }
 
-/// Returns the key of the account that `name` refers to. Without a scope, it must match one of the caller's accounts.
+/// Returns the key of the account that `name` refers to. Without a scope, it must match one account whose
+/// repositories the caller all manages, so that a short name never refers to another team's account.
 async fn resolve(auth: &Auth, caller: &Permissions, name: &str) -> Result<String, AdminError> {
     if is_scoped_name(name) {
         return Ok(name.to_owned());
@@ -151,14 +165,14 @@ async fn resolve(auth: &Auth, caller: &Permissions, name: &str) -> Result<String
         let mut keys = Vec::new();
         ScopedRobot::scan(&view, |key, account| {
             keys.extend(
-                (key.ends_with(&suffix) && is_visible(&account.value, &caller)).then(|| key.to_owned()),
+                (key.ends_with(&suffix) && manages_all(&account.value, &caller)).then(|| key.to_owned()),
             );
         })?;
         Ok::<_, StateError>(keys)
     };
     match &blocking(search).await?[..] {
         [] => Err(AdminError::NotFound(format!(
-            "you manage no robot account named {name}: see `trow robot list`"
+            "you manage no robot account named {name}: see `trow robot list` for the full names"
         ))),
         [key] => Ok(key.clone()),
         [first, second, ..] => Err(AdminError::Conflict(format!(
@@ -174,15 +188,14 @@ fn reject_groups(asked: &RobotRequest) -> Result<(), AdminError> {
 
 /// Generates a secret for the caller, and returns it with its stored form.
 fn issue(view: &View, caller: &Permissions, life: u64) -> Result<(String, ScopedSecret), StateError> {
-    let ((secret, hash), caller) = (new_secret(), caller.caller());
-    let user =
-        if matches!(caller, Caller::Sso(_)) { SsoUser::get(view, &user_id(caller.name()))? } else { None };
+    let ((secret, hash), Recipient { name, sub, is_local_user }) =
+        (new_secret(), recipients::of(view, caller.caller())?);
     let stored = ScopedSecret {
         hash: hex::encode(hash),
         expires_at: now() + life,
-        issued_to: caller.name().to_owned(),
-        issued_to_sub: matches!(caller, Caller::Sso(_)).then(|| user.unwrap_or_default().value.sub),
-        issued_to_local_user: matches!(caller, Caller::User(_)),
+        issued_to: name,
+        issued_to_sub: sub,
+        issued_to_local_user: is_local_user,
         ..ScopedSecret::default()
     };
     Ok((secret, stored))
@@ -210,18 +223,14 @@ fn audit(key: &str, action: &str, account: &ScopedRobot) -> RecordAudit {
 
 async fn respond(
     auth: &Auth,
+    caller: &Permissions,
     key: &str,
     ((account, secret), index): ((ScopedRobot, String), u64),
 ) -> Result<Committed<RobotSecretResponse>, AdminError> {
     let metadata = &auth.parts().metadata;
     let missed = propagate_access(metadata, index).await;
-    let robot = report::describe(&metadata.local(), auth, &auth.parts().rules.get()?, key, &account)?;
+    let robot = report::describe(&metadata.local(), auth, caller, key, &account)?;
     tracing::info!(robot = robot.name, index, "issued robot account secret");
-    let reason = robot.scoped.as_ref().and_then(|it| it.rotation_reason.as_ref());
-    let warnings = reason
-        .map(|why| format!("{why}: rotate with --overlap 0s to revoke it now"))
-        .into_iter()
-        .chain(missed)
-        .collect();
+    let warnings = overlap_warning(&robot).into_iter().chain(missed).collect();
     Ok(Committed { body: RobotSecretResponse { robot, secret, warnings, log_id: index }, index })
 }

@@ -1,4 +1,4 @@
-//! Metrics for logins and rechecks. A cluster without a login provider has none.
+//! Metrics for logins and rechecks. A cluster without a login provider has only the one for robot accounts.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -42,6 +42,12 @@ impl Metrics {
 
 impl Collector for Sso {
     fn encode(&self, mut out: DescriptorEncoder) -> fmt::Result {
+        if let Ok(exposed) = self.0.auth.exposed_robots(&self.metadata().local()) {
+            let help =
+                "Robot accounts with a working secret that a blocked, suspended or deleted user received";
+            out.encode_descriptor("trow_robot_secrets_exposed", help, None, MetricType::Gauge)?
+                .encode_gauge(&(exposed.len() as i64))?;
+        }
         if !self.0.auth.parts().rules.get().is_ok_and(|rules| rules.login_provider().is_some()) {
             return Ok(());
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
-use trow_api_oci::auth::scoped_robot::ScopedRobot;
+use trow_api_oci::auth::recipients;
 use trow_api_oci::auth::sso_user::{RefreshToken, SsoUser};
 use trow_api_oci::records::{self, Record as _, Stored, Update, UpdateError};
 use trow_raft_consensus::blocking;
@@ -149,11 +149,10 @@ impl Sso {
 
     fn find_work(&self, view: &View) -> Result<Work, StateError> {
         let (now, grace, mut work) = (clock::now(), millis(self.0.settings.grace), Work::default());
-        let (mut with_token, mut with_robot) = (HashSet::new(), HashSet::new());
+        let mut with_token = HashSet::new();
         RefreshToken::scan(view, |id, _| with_token.extend([id.to_owned()]))?;
-        ScopedRobot::scan(view, |_, account| {
-            with_robot.extend(account.value.secrets_at(now).map(|secret| secret.issued_to.clone()));
-        })?;
+        let secrets = recipients::valid_secrets(view, now)?.into_iter();
+        let with_robot: HashSet<String> = secrets.filter_map(|secret| Some(secret.recipient?.name)).collect();
         // An upload can use a bearer token for one more lifetime after it has expired.
         let margin = millis(self.0.auth.parts().settings.token_life).max(60_000);
         SsoUser::scan(view, |id, Stored { revision, value: user }| {

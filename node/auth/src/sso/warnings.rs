@@ -2,7 +2,9 @@
 //!
 //! They name no user, because `view` does not allow listing users.
 
-use trow_api_admin::text::{human_duration, pluralize};
+use std::collections::BTreeSet;
+
+use trow_api_admin::text::{human_duration, join_names, pluralize};
 use trow_api_admin::types::finding::{Finding, SSO_USERS_UNCHECKED};
 use trow_api_admin::types::status::ClusterStatus;
 use trow_api_admin::warnings::WarningSource;
@@ -14,6 +16,8 @@ use super::Sso;
 use super::status::RecheckStatus;
 
 const USER: &str = "single sign-on user";
+/// The maximum number of robot accounts that a warning names.
+const NAMED_MAX: usize = 3;
 
 impl WarningSource for Sso {
     fn warnings(&self, view: &View, _: &ClusterStatus) -> Result<Vec<Finding>, StateError> {
@@ -22,6 +26,7 @@ impl WarningSource for Sso {
             failing(&status),
             mass_suspension(status.mass_suspended),
             unchecked(self.count_unchecked(view)?),
+            exposed(&self.0.auth.exposed_robots(view)?),
         ];
         Ok(all.into_iter().flatten().collect())
     }
@@ -60,4 +65,16 @@ fn unchecked(count: u64) -> Option<Finding> {
     );
     let action = "run `trow sso expire --unchecked` to make them log in again; if that does not help, make the provider issue refresh tokens";
     (count > 0).then(|| Finding::warning(SSO_USERS_UNCHECKED, text, action))
+}
+
+fn exposed(accounts: &BTreeSet<String>) -> Option<Finding> {
+    let more = format!("{} more", accounts.len().saturating_sub(NAMED_MAX));
+    let named = accounts.iter().take(NAMED_MAX).chain((accounts.len() > NAMED_MAX).then_some(&more));
+    let text = format!(
+        "a blocked, suspended or deleted user knows a working secret of {}: {}",
+        pluralize(accounts.len() as u64, "robot account"),
+        join_names(&named.map(String::as_str).collect::<Vec<_>>())
+    );
+    let action = "see `trow robot list`, and replace each secret with `trow robot rotate NAME --overlap 0s`";
+    (!accounts.is_empty()).then(|| Finding::warning("robot_secrets_exposed", text, action))
 }

@@ -38,7 +38,7 @@ pub(super) fn section(robots: &[RobotAccount]) -> Markup {
         } @else {
             table #robots {
                 thead { tr {
-                    th scope="col" { "Name" } th.wide-only scope="col" { @if robots.iter().any(|robot| robot.scoped.is_some()) { "Groups or permissions" } @else { "Groups" } } th scope="col" { "Secret expires" } th.wide-only scope="col" { "Created" }
+                    th scope="col" { "Name" } th.wide-only scope="col" { @if robots.iter().any(|robot| robot.scoped.is_some()) { "Groups or permissions" } @else { "Groups" } } th scope="col" { "Secret expires" } th.wide-only scope="col" { "Secret issued to" } th.wide-only scope="col" { "Created" }
                 } }
                 tbody { @for robot in robots { (row(robot)) } }
             }
@@ -57,6 +57,7 @@ fn row(robot: &RobotAccount) -> Markup {
             th.wrap scope="row" { span.name { (robot.name) } span.small { (groups) } }
             td.wide-only.wrap { (groups) }
             td { (expiry(robot)) }
+            td.wide-only.wrap { @match &robot.secret_issued_to { Some(name) => bdi { (name) }, None => span.soft { "unknown" } } }
             td.wide-only.wrap { (markup::time_of(robot.created_at.as_deref().unwrap_or_default())) " " span.soft { "by " bdi { (robot.created_by) } } }
         }
     }
@@ -75,14 +76,19 @@ pub(crate) fn expiry(robot: &RobotAccount) -> Markup {
     }
 }
 
-/// Renders a warning for each scoped account that has no access, or whose secret should be rotated.
+/// Renders a warning for each account that has no access, or whose secret should be rotated.
 pub(crate) fn warnings(robots: &[RobotAccount]) -> Markup {
-    let warning = |robot: &RobotAccount| match robot.scoped.as_ref()? {
-        it if it.unmanaged => Some(format!(
+    let warning = |robot: &RobotAccount| match &robot.scoped {
+        Some(it) if it.unmanaged => Some(format!(
             "`{}` has no access, because no rule lets anyone manage its repositories",
             robot.name
         )),
-        it => Some(format!("Rotate the secret of `{}`: {}", robot.name, it.rotation_reason.as_ref()?)),
+        Some(it) if it.partly_managed => Some(format!(
+            "`{}` can also access repositories that you do not manage, so you can delete it but not rotate it{}",
+            robot.name,
+            robot.reason_to_rotate().map(|reason| format!("; {reason}")).unwrap_or_default()
+        )),
+        _ => Some(format!("Rotate the secret of `{}`: {}", robot.name, robot.reason_to_rotate()?)),
     };
     html! { @for text in robots.iter().filter_map(warning) { (markup::remark(State::Warn, &text)) } }
 }

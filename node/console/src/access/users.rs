@@ -2,9 +2,9 @@
 
 use maud::{Markup, html};
 use trow_api_admin::endpoints::sso::{
-    BlockSsoUser, DeleteSsoUser, ExpireSsoUser, GetSsoUser, ListSsoUsers, UnblockSsoUser,
+    BlockSsoUser, DeleteSsoUser, ExpireSsoUser, GetSsoUser, ListSsoUsers, RevokeUserToken, UnblockSsoUser,
 };
-use trow_api_admin::types::sso::SsoUserSummary;
+use trow_api_admin::types::sso::{SsoUserSummary, TokenSummary};
 
 use crate::markup::{self, State, counted};
 use crate::{Failure, Page, PageRequest, Reply, account, sso};
@@ -17,6 +17,7 @@ const ROWS_MAX: usize = 200;
 pub(super) async fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
     let page = match (visit.field("user"), visit.field("do")) {
         _ if visit.is_poll() => Page::unchanged(TITLE, visit),
+        (Some(user), Some("revoke")) if visit.is_post() => revoke(visit, user).await?,
         (Some(user), Some(action)) if visit.is_post() => change(visit, user, action).await?,
         _ if visit.is_post() => return Err(Failure::no_such_page()),
         (Some(user), Some(action)) => confirm(visit, user, action).await?,
@@ -72,6 +73,15 @@ async fn details(visit: &PageRequest, name: &str) -> Result<Page, Failure> {
     let details = visit.call(request.clone()).await?;
     let user = &details.user;
     let action = |action, label: &str| html! { a.button href=(visit.link(PATH, &[("user", &user.name), ("do", action)])) { (label) } };
+    let revoke = |token: &TokenSummary| {
+        let button = html! { button.plain aria-label={ "Revoke " (token.name) } { "Revoke" } };
+        visit.form(
+            &visit.link(PATH, &[("user", &user.name), ("do", "revoke"), ("token", &token.name)]),
+            "row-acts",
+            button,
+        )
+    };
+    let unknown = &details.robots_with_unknown_recipient;
     let main = html! {
         (trail(visit))
         h1.wrap { bdi { (user.name) } }
@@ -83,13 +93,27 @@ async fn details(visit: &PageRequest, name: &str) -> Result<Page, Failure> {
             div { dt { "Rechecked with the provider" } dd { @if user.rechecked { "yes" } @else { "no" } } }
         }
         p.acts { @if user.state == "blocked" { (action("unblock", "Unblock")) } @else { (action("block", "Block")) (action("expire", "Expire")) } (action("delete", "Delete")) }
-        @if !details.tokens.is_empty() { h2 { "Personal access tokens" } (account::tokens::table(&details.tokens, None)) }
-        @if !details.robots.is_empty() { h2 { "Robot accounts" } p.wrap { "This user received the secrets of " code { (details.robots.join(", ")) } "." } }
+        @if !details.tokens.is_empty() { h2 { "Personal access tokens" } (account::tokens::table(&details.tokens, &revoke)) }
+        @if !details.robots.is_empty() || !unknown.is_empty() { h2 { "Robot accounts" } }
+        @if !details.robots.is_empty() { p.wrap { "This user received the secrets of " code { (details.robots.join(", ")) } "." } }
+        @if !unknown.is_empty() { p.wrap { "This user created " code { (unknown.join(", ")) } ", and it is unknown who received the secrets." } }
         h2 { "Claims" }
         (sso::claims_table(&details.claims))
     };
     let command = format!("trow sso show {}", markup::shell_word(&user.name));
     Ok(Page::new(&user.name, main).command(command).json(&request).stale(details.stale))
+}
+
+async fn revoke(visit: &PageRequest, user: &str) -> Result<Page, Failure> {
+    let token = visit.field("token").ok_or_else(Failure::no_such_page)?;
+    let done = visit.call(RevokeUserToken { user: user.to_owned(), token: token.to_owned() }).await?;
+    let main = html! {
+        (trail(visit))
+        h1.wrap { "Revoked the token " (token) "." }
+        @for warning in &done.warnings { (markup::remark(State::Warn, warning)) }
+        p { a href=(visit.link(PATH, &[("user", user)])) { "Back to the user" } }
+    };
+    Ok(Page::new(TITLE, main))
 }
 
 async fn confirm(visit: &PageRequest, name: &str, action: &str) -> Result<Page, Failure> {
@@ -135,6 +159,8 @@ async fn change(visit: &PageRequest, name: &str, action: &str) -> Result<Page, F
         @for warning in &change.warnings { (markup::remark(State::Warn, warning)) }
         @if action != "unblock" { @for robot in &change.robots {
             (markup::remark(State::Warn, &format!("This user received the secret of `{robot}`, which still works: rotate it")))
+        } @for robot in &change.robots_with_unknown_recipient {
+            (markup::remark(State::Warn, &format!("This user created `{robot}`, and may know its secret: rotate it")))
         } }
     };
     Ok(Page::new(TITLE, main))

@@ -20,18 +20,18 @@ pub(super) async fn section(visit: &PageRequest) -> Result<Markup, Failure> {
     Ok(html! {
         h2 { "Personal access tokens" }
         p.soft { "A token is a password for registry clients. It never has more than your own permissions on repositories." }
-        (table(&tokens, Some(&revoke)))
+        (table(&tokens, &revoke))
         (visit.form(&visit.link("you", &[("do", "create")]), "row", fields))
     })
 }
 
 /// Renders the tokens, if there are any. `action` renders the last cell of a row.
-pub(crate) fn table(tokens: &[TokenSummary], action: Option<&dyn Fn(&TokenSummary) -> Markup>) -> Markup {
+pub(crate) fn table(tokens: &[TokenSummary], action: &dyn Fn(&TokenSummary) -> Markup) -> Markup {
     html! { @if !tokens.is_empty() {
         table #tokens {
             thead { tr {
-                th scope="col" { "Name" } th.wide-only scope="col" { "Limited to" } th scope="col" { "Expires" }
-                @if action.is_some() { th scope="col" { span.off { "Actions" } } }
+                th scope="col" { "Name" } th.wide-only scope="col" { "Limited to" } th scope="col" { "Expires" } th scope="col" { "Last used" }
+                th scope="col" { span.off { "Actions" } }
             } }
             tbody { @for token in tokens {
                 @let (limit, end) = (restriction::describe(&token.can, &token.repos), markup::time_of(token.expires_at.as_deref().unwrap_or_default()));
@@ -39,7 +39,8 @@ pub(crate) fn table(tokens: &[TokenSummary], action: Option<&dyn Fn(&TokenSummar
                     th.wrap scope="row" { span.name { (token.name) } span.small { (limit) } }
                     td.wide-only.wrap { (limit) }
                     td { @if token.expired { (markup::state(State::Bad, html! { "expired " (end) })) } @else { (end) } }
-                    @if let Some(action) = action { td { (action(token)) } }
+                    td { @match &token.last_used { Some(day) => (day), None => span.soft { "none recorded" } } }
+                    td { (action(token)) }
                 }
             } }
         }

@@ -22,7 +22,7 @@ pub(super) fn is_same_operation(a: &AuditRecord<'_>, b: &AuditRecord<'_>) -> boo
 /// Renders the records of one operation.
 pub(super) fn row(visit: &PageRequest, group: &[AuditRecord<'_>]) -> Markup {
     let Some(line) = group.first() else { return html! {} };
-    let RecordData { who, from, node, count, repository, .. } = &line.data;
+    let RecordData { who, token, from, node, count, repository, .. } = &line.data;
     let did = action_cell(line);
     let what = match group {
         [only] => target_cell(visit, only),
@@ -37,6 +37,7 @@ pub(super) fn row(visit: &PageRequest, group: &[AuditRecord<'_>]) -> Markup {
             td { (markup::exact_time(line.millis())) }
             th.wrap scope="row" {
                 bdi { @match &**who { "" => "unknown", who => (who) } }
+                @if !token.is_empty() { " " span.soft { "with the token " (token) } }
                 div.small { (did) " " (what) " " (times) }
             }
             td.wide-only { (did) } td.wrap.wide-only { (what) } td.n.wide-only { (times) }

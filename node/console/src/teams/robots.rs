@@ -45,7 +45,7 @@ fn row(visit: &PageRequest, team: &TeamScope, robot: &RobotAccount) -> Markup {
             td.wide-only.wrap { (permissions) }
             td { (access::robots::expiry(robot)) }
             td.wide-only.wrap { bdi { (scoped.secret_issued_to) } }
-            td { div.row-acts { (action("rotate", "Rotate")) (action("delete", "Delete")) } }
+            td { div.row-acts { @if !scoped.partly_managed { (action("rotate", "Rotate")) } (action("delete", "Delete")) } }
         }
     }
 }

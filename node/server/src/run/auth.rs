@@ -32,7 +32,7 @@ pub(super) fn build(
     })
 }
 
-/// Starts reloading the admin token, and the leader's task for the signing key.
+/// Starts reloading the admin token, and the background tasks of `auth`.
 pub(super) fn start(
     config: &Config,
     auth: &Auth,
@@ -42,5 +42,5 @@ pub(super) fn start(
 ) {
     let file = config.cluster.dir.join(ADMIN_TOKEN);
     tasks.spawn(admin_token::watch(auth.clone(), file, cluster.problems.clone(), closing.clone()));
-    tasks.spawn(auth.clone().retire_old_key());
+    tasks.spawn(auth.clone().run());
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use trow_raft_types::command::ACCESS_LEVEL;
+use trow_raft_types::command::{ACCESS_LEVEL, CREDENTIALS_LEVEL};
 use trow_raft_types::limits::{ENTRY_MAX, PROPOSALS_IN_FLIGHT};
 use trow_raft_types::{
     Applied, ClientRequest, Command, Origin, Planted, TagPatterns, TokenSeed, Variant, codec,
@@ -88,6 +88,9 @@ impl Proposer {
         }
         // Versions below this feature level reject entries that have an origin.
         request.origin = Origin::current().filter(|_| active >= ACCESS_LEVEL).unwrap_or_default();
+        if active < CREDENTIALS_LEVEL {
+            request.origin.token.clear();
+        }
         request.token_seed = command.replaces_token_seed(active).then(|| TokenSeed(rand::random()));
         let deadline = Instant::now() + WAIT_TIMEOUT;
         let number = tokio::time::timeout_at(deadline, self.sequence.next());

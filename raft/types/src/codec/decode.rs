@@ -17,7 +17,7 @@ use crate::proto::envelope::Command as Coded;
 use crate::push_order::SourceOrder;
 use crate::replication::RuleSpec;
 use crate::request::Origin;
-use crate::robot::{Robot, RobotSecret};
+use crate::robot::{Recipient, Robot, RobotSecret};
 
 type Decoded<T> = Result<T, CodecError>;
 
@@ -253,8 +253,11 @@ fn add_foreign_layers(it: &proto::AddForeignLayers) -> Decoded<Command> {
 
 /// Decodes a robot account.
 pub fn robot(it: proto::Robot) -> Decoded<Robot> {
+    let recipient = |proto::Recipient { name, sub, is_local_user }| Recipient { name, sub, is_local_user };
     let secret = |it: proto::RobotSecret| match it.hash[..].try_into() {
-        Ok(hash) => Ok(RobotSecret { hash, expires_at: it.expires_at }),
+        Ok(hash) => {
+            Ok(RobotSecret { hash, expires_at: it.expires_at, recipient: it.recipient.map(recipient) })
+        }
         Err(_) => Err(CodecError::Invalid { what: "robot secret" }),
     };
     Ok(Robot {
@@ -268,7 +271,7 @@ pub fn robot(it: proto::Robot) -> Decoded<Robot> {
 }
 
 pub(super) fn origin(it: proto::Origin) -> Origin {
-    Origin::new(&it.id, &it.address, &it.agent, &it.registry)
+    Origin::new(&it.id, &it.address, &it.agent, &it.registry).with_token(&it.token)
 }
 
 /// Decodes the record of a running image.

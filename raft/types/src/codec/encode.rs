@@ -12,7 +12,7 @@ use crate::proto;
 use crate::proto::envelope::Command as Coded;
 use crate::replication::RuleSpec;
 use crate::request::Origin;
-use crate::robot::{Robot, RobotSecret};
+use crate::robot::{Recipient, Robot, RobotSecret};
 
 pub(super) fn command(command: &Command) -> Coded {
     match command {
@@ -290,8 +290,12 @@ fn add_foreign_layers(manifests: &[ForeignLayers], progress: &ScanProgress) -> p
 /// Encodes a robot account.
 pub fn robot(robot: &Robot) -> proto::Robot {
     let Robot { groups, secret, previous, secret_lifetime: life, created_at, created_by } = robot.clone();
-    let coded =
-        |it: RobotSecret| proto::RobotSecret { hash: it.hash.to_vec().into(), expires_at: it.expires_at };
+    let recipient = |Recipient { name, sub, is_local_user }| proto::Recipient { name, sub, is_local_user };
+    let coded = |it: RobotSecret| proto::RobotSecret {
+        hash: it.hash.to_vec().into(),
+        expires_at: it.expires_at,
+        recipient: it.recipient.map(recipient),
+    };
     proto::Robot {
         groups,
         secret: Some(coded(secret)),
@@ -304,8 +308,8 @@ pub fn robot(robot: &Robot) -> proto::Robot {
 
 /// Returns `None` for an empty origin, so that nodes at lower feature levels can decode the entry.
 pub(super) fn origin(origin: &Origin) -> Option<proto::Origin> {
-    let Origin { id, address, agent, registry } = origin.clone();
-    (*origin != Origin::default()).then_some(proto::Origin { id, address, agent, registry })
+    let Origin { id, address, agent, registry, token } = origin.clone();
+    (*origin != Origin::default()).then_some(proto::Origin { id, address, agent, registry, token })
 }
 
 /// Encodes the record of a running image.

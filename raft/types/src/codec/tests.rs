@@ -132,8 +132,20 @@ fn commands() -> Vec<Command> {
             base: 3,
             robot: crate::robot::Robot {
                 groups: vec!["dev".to_owned()],
-                secret: crate::robot::RobotSecret { hash: [1; 32], expires_at: None },
-                previous: Some(crate::robot::RobotSecret { hash: [2; 32], expires_at: Some(0) }),
+                secret: crate::robot::RobotSecret {
+                    hash: [1; 32],
+                    expires_at: None,
+                    recipient: Some(crate::Recipient {
+                        name: "corp:ann".to_owned(),
+                        sub: Some("1".to_owned()),
+                        is_local_user: true,
+                    }),
+                },
+                previous: Some(crate::robot::RobotSecret {
+                    hash: [2; 32],
+                    expires_at: Some(0),
+                    recipient: None,
+                }),
                 secret_lifetime: Some(7),
                 created_at: 5,
                 created_by: "alice".to_owned(),

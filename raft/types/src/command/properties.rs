@@ -17,6 +17,11 @@ impl Command {
     pub fn level(&self) -> u32 {
         match self {
             Command::Probe => LEVEL + 1,
+            Command::PutRobot { robot, .. }
+                if robot.secrets_at(0).any(|secret| secret.recipient.is_some()) =>
+            {
+                CREDENTIALS_LEVEL
+            }
             Command::CommitBlob { repo, .. }
             | Command::MountBlob { to: repo, .. }
             | Command::PutManifest { repo, .. }

@@ -123,7 +123,7 @@ async fn credentials_that_resemble_several_kinds_have_a_fixed_precedence() {
     let (auth, _dir) = start(&users).await;
     let robot = Robot {
         groups: Vec::new(),
-        secret: RobotSecret { hash: robot::hash(ROBOT_SECRET.as_bytes()), expires_at: None },
+        secret: RobotSecret { hash: robot::hash(ROBOT_SECRET.as_bytes()), expires_at: None, recipient: None },
         previous: None,
         secret_lifetime: None,
         created_at: 0,

@@ -51,6 +51,7 @@ fn alice() -> Holder {
         name: "alice".to_owned(),
         fingerprint: Fingerprint::from_hash(b"a hash of enough bytes"),
         loaded_at: None,
+        ended_at: None,
     }
 }
 

@@ -85,6 +85,24 @@ fn can(permissions: &Permissions, repo: &str) -> String {
 }
 
 #[test]
+fn whoever_manages_any_repository_of_an_account_manages_a_part_of_it() {
+    let (ann, ops) = (rules().permissions(sso("ann", "a")), rules().permissions(Caller::User("ops".into())));
+    for (repos, expected) in [
+        ("a/**", (true, true)),
+        ("a/app", (true, false)),
+        ("a/release/app", (false, true)),
+        ("*/release/**", (false, true)),
+        ("a/app b/app", (true, true)),
+        ("c/**", (false, false)),
+    ] {
+        let account = restriction(Verb::Push, repos);
+        assert_eq!((ann.manages_part_of(&account), ops.manages_part_of(&account)), expected, "{repos}");
+    }
+    let all = restriction(Verb::Push, "a/**");
+    assert!(!rules().permissions(token(&sso("ann", "a"), all.clone())).manages_part_of(&all));
+}
+
+#[test]
 fn only_a_person_can_use_manage() {
     let robot = RobotCaller { name: "robot+x".to_owned(), groups: vec!["a".to_owned()], expires_at: None };
     let workload = rules().sso_identity("ci:build", std::iter::empty());

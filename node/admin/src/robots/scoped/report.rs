@@ -1,20 +1,19 @@
 //! Describes scoped robot accounts: who knows their secrets, and who manages them. All functions block.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use trow_api_admin::text::join_names;
 use trow_api_admin::types::access::{RobotAccount, ScopedAccount};
 use trow_api_oci::Auth;
-use trow_api_oci::auth::scoped_robot::{ScopedRobot, ScopedSecret};
-use trow_api_oci::auth::sso_user::{SsoUser, UserState, user_id};
+use trow_api_oci::auth::scoped_robot::ScopedRobot;
 use trow_api_oci::records::Record as _;
-use trow_api_policy::access::{AccessRules, Caller, Permissions, ROBOT_PREFIX, Restriction};
+use trow_api_policy::access::{AccessRules, Permissions, ROBOT_PREFIX};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::clock::now;
 
-use super::is_visible;
+use super::{is_visible, manages_all};
 use crate::blob::rfc3339;
+use crate::robots::recipients::rotation_reason;
 
 /// The maximum number of accounts that one warning names.
 const NAMED_MAX: usize = 100;
@@ -24,7 +23,7 @@ pub(crate) fn list(view: &View, auth: &Auth, caller: &Permissions) -> Result<Vec
     let mut accounts = Vec::new();
     ScopedRobot::scan(view, |key, account| {
         if is_visible(&account.value, caller) {
-            accounts.push(describe(view, auth, caller.rules(), key, &account.value));
+            accounts.push(describe(view, auth, caller, key, &account.value));
         }
     })?;
     accounts.into_iter().collect()
@@ -33,18 +32,17 @@ pub(crate) fn list(view: &View, auth: &Auth, caller: &Permissions) -> Result<Vec
 pub(super) fn describe(
     view: &View,
     auth: &Auth,
-    rules: &Arc<AccessRules>,
+    caller: &Permissions,
     key: &str,
     account: &ScopedRobot,
 ) -> Result<RobotAccount, StateError> {
-    let (now, restriction, mut rotation_reason) = (now(), account.restriction(), None);
-    for secret in account.secrets_at(now) {
-        let which = if secret.hash == account.secret.hash { "secret" } else { "previous secret" };
-        let change =
-            restriction.as_ref().map(|it| departure(view, auth, rules, it, secret)).transpose()?.flatten();
-        rotation_reason = rotation_reason
-            .or(change.map(|change| format!("{} received the {which} and {change}", secret.issued_to)));
-    }
+    let (now, restriction, rules) = (now(), account.restriction(), caller.rules());
+    let secrets =
+        account.secrets_at(now).map(|secret| (secret.recipient(), secret.hash == account.secret.hash));
+    let lost_permission = |recipient: &Permissions| {
+        (!manages_all(account, recipient)).then_some("no longer manages its repositories")
+    };
+    let rotation_reason = rotation_reason((view, auth, rules), secrets, lost_permission)?;
     Ok(RobotAccount {
         name: format!("{ROBOT_PREFIX}{key}"),
         groups: Vec::new(),
@@ -58,6 +56,8 @@ pub(super) fn describe(
             .and_then(rfc3339),
         created_at: rfc3339(account.created_at),
         created_by: account.created_by.clone(),
+        secret_issued_to: Some(account.secret.issued_to.clone()),
+        rotation_reason: rotation_reason.clone(),
         scoped: Some(ScopedAccount {
             scopes: account.scopes.clone(),
             can: account.can.clone(),
@@ -65,47 +65,9 @@ pub(super) fn describe(
             secret_issued_to: account.secret.issued_to.clone(),
             rotation_reason,
             unmanaged: restriction.is_none_or(|it| rules.managers_of(&it).is_empty()),
+            partly_managed: !manages_all(account, caller),
         }),
     })
-}
-
-/// Returns why the person who received `secret` should no longer have it, if there is a reason.
-fn departure(
-    view: &View,
-    auth: &Auth,
-    rules: &Arc<AccessRules>,
-    restriction: &Restriction,
-    secret: &ScopedSecret,
-) -> Result<Option<&'static str>, StateError> {
-    let name = secret.issued_to.as_str();
-    let permissions = match &secret.issued_to_sub {
-        Some(sub) => {
-            let user = SsoUser::get(view, &user_id(name))?.map(|it| it.value);
-            let Some(user) = user.filter(|user| user.sub == *sub && user.is_of(rules)) else {
-                return Ok(Some("is no longer a user"));
-            };
-            match user.state(rules, now()) {
-                UserState::Blocked => return Ok(Some("is blocked")),
-                UserState::Suspended => return Ok(Some("is suspended")),
-                UserState::Active | UserState::Expired => user.permissions(rules),
-            }
-        }
-        None if !secret.issued_to_local_user => return Ok(None),
-        None if !auth.is_user(name) => return Ok(Some("is no longer a user")),
-        None => rules.permissions(Caller::User(name.into())),
-    };
-    Ok(permissions.check_manages(restriction).err().map(|_| "no longer manages its repositories"))
-}
-
-/// Returns the names of the accounts with a valid secret that one of `users` received.
-pub(crate) fn issued_to(view: &View, users: &[String]) -> Result<Vec<String>, StateError> {
-    let (now, mut names) = (now(), Vec::new());
-    ScopedRobot::scan(view, |key, account| {
-        if account.value.secrets_at(now).any(|secret| users.contains(&secret.issued_to)) {
-            names.push(format!("{ROBOT_PREFIX}{key}"));
-        }
-    })?;
-    Ok(names)
 }
 
 /// Returns warnings that name the accounts whose repositories have other managers under `new` than under `old`.

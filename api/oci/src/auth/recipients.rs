@@ -1,0 +1,126 @@
+//! Who received the secrets of robot accounts, and whether those people still have access.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use trow_api_policy::access::{AccessRules, Caller, Permissions, ROBOT_PREFIX};
+use trow_raft_state::{StateError, View};
+use trow_raft_types::{Recipient, clock};
+
+use super::login::Auth;
+use super::scoped_robot::ScopedRobot;
+use super::sso_user::{SsoUser, UserState, user_id};
+use crate::records::Record as _;
+
+/// A secret that has not expired.
+pub struct ValidSecret {
+    /// The account's full name.
+    pub account: String,
+    /// The actor that created the account.
+    pub created_by: String,
+    /// `None` if it is unknown.
+    pub recipient: Option<Recipient>,
+}
+
+/// What has become of a recipient.
+pub enum Standing {
+    /// The recipient is not a person, such as the admin token.
+    NoPerson,
+    /// The person has these permissions.
+    Active(Permissions),
+    /// The provider has not confirmed the person recently, so they may have left.
+    Unconfirmed,
+    /// The person has no access. The text completes a sentence about them.
+    Gone(&'static str),
+}
+
+/// Returns the valid secrets of all robot accounts. Blocks.
+///
+/// # Errors
+/// Fails if the metadata store cannot be read.
+pub fn valid_secrets(view: &View, now: u64) -> Result<Vec<ValidSecret>, StateError> {
+    let mut all = Vec::new();
+    let mut add = |key: &str, created_by: &str, recipient| {
+        all.push(ValidSecret {
+            account: format!("{ROBOT_PREFIX}{key}"),
+            created_by: created_by.to_owned(),
+            recipient,
+        });
+    };
+    for (key, row) in view.robots()? {
+        row.robot
+            .secrets_at(now)
+            .for_each(|secret| add(&key, &row.robot.created_by, secret.recipient.clone()));
+    }
+    ScopedRobot::scan(view, |key, account| {
+        account
+            .value
+            .secrets_at(now)
+            .for_each(|secret| add(key, &account.value.created_by, Some(secret.recipient())));
+    })?;
+    Ok(all)
+}
+
+/// Describes `caller` as the recipient of a new secret.
+///
+/// # Errors
+/// Fails if the metadata store cannot be read.
+pub fn of(view: &View, caller: &Caller) -> Result<Recipient, StateError> {
+    let sub = match caller {
+        Caller::Sso(user) => Some(SsoUser::get(view, &user_id(&user.name))?.unwrap_or_default().value.sub),
+        _ => None,
+    };
+    Ok(Recipient { name: caller.name().to_owned(), sub, is_local_user: matches!(caller, Caller::User(_)) })
+}
+
+impl Auth {
+    /// Returns what has become of `recipient`.
+    ///
+    /// # Errors
+    /// Fails if the metadata store cannot be read.
+    pub fn standing(
+        &self,
+        view: &View,
+        rules: &Arc<AccessRules>,
+        recipient: &Recipient,
+    ) -> Result<Standing, StateError> {
+        let (name, removed) = (recipient.name.as_str(), Standing::Gone("is no longer a user"));
+        let Some(sub) = &recipient.sub else {
+            return Ok(match recipient.is_local_user {
+                true if self.is_user(name) => Standing::Active(rules.permissions(Caller::User(name.into()))),
+                true => removed,
+                false => Standing::NoPerson,
+            });
+        };
+        let user = SsoUser::get(view, &user_id(name))?.map(|it| it.value);
+        let Some(user) = user.filter(|user| user.sub == *sub && user.is_of(rules)) else {
+            return Ok(removed);
+        };
+        Ok(match user.state(rules, clock::now()) {
+            UserState::Active => Standing::Active(user.permissions(rules)),
+            UserState::Expired => Standing::Unconfirmed,
+            UserState::Suspended => Standing::Gone("is suspended"),
+            UserState::Blocked => Standing::Gone("is blocked"),
+        })
+    }
+
+    /// Returns the accounts with a valid secret whose recipient is blocked, suspended or no longer a user. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the metadata store cannot be read.
+    pub fn exposed_robots(&self, view: &View) -> Result<BTreeSet<String>, StateError> {
+        let (rules, mut by_recipient) = (self.parts().rules.get()?, HashMap::<_, Vec<_>>::new());
+        for ValidSecret { account, recipient, .. } in valid_secrets(view, clock::now())? {
+            recipient
+                .into_iter()
+                .for_each(|recipient| by_recipient.entry(recipient).or_default().push(account.clone()));
+        }
+        let mut exposed = BTreeSet::new();
+        for (recipient, accounts) in by_recipient {
+            if let Standing::Gone(_) = self.standing(view, &rules, &recipient)? {
+                exposed.extend(accounts);
+            }
+        }
+        Ok(exposed)
+    }
+}

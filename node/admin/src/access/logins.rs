@@ -1,0 +1,41 @@
+//! `logins`: a person ends all of their own logins.
+
+use trow_api_admin::audit::record::kind;
+use trow_api_admin::endpoints::access::EndOwnLogins;
+use trow_api_admin::types::access::RevocationResponse;
+use trow_api_oci::auth::local_logins;
+use trow_api_oci::auth::sso_user::{SsoUser, user_id};
+use trow_api_oci::records::{self, Record as _, Stored, Update};
+use trow_api_policy::access::Caller;
+use trow_api_spec::Prefixes;
+use trow_raft_state::View;
+use trow_raft_types::RecordAudit;
+use trow_raft_types::command::CREDENTIALS_LEVEL;
+
+use crate::error::AdminError;
+use crate::metadata::{Committed, propagate_access};
+use crate::request::Request;
+
+pub(super) async fn end(
+    r: Request<EndOwnLogins, Prefixes>,
+) -> Result<Committed<RevocationResponse>, AdminError> {
+    let (name, is_sso) = (r.actor(), matches!(r.permissions.caller(), Caller::Sso(_)));
+    if !is_sso {
+        r.metadata.check_level(CREDENTIALS_LEVEL)?;
+    }
+    let plan = |view: &View| {
+        let (id, mut changes) = (user_id(name), Vec::new());
+        if !is_sso {
+            changes.push(local_logins::end(view, name)?);
+        } else if let Some(Stored { revision, value: mut user }) = SsoUser::get(view, &id)? {
+            user.end_logins();
+            changes.push(SsoUser { session_until: 0, ..user }.put(&id, revision));
+        }
+        let audit =
+            Some(RecordAudit::new(if is_sso { kind::SSO } else { kind::ACCESS }, name, "logins-ended"));
+        Ok::<_, AdminError>(Update { changes, audit, result: () })
+    };
+    let ((), index) = records::update(&r.metadata, name, plan).await?;
+    let warnings = Vec::from_iter(propagate_access(&r.metadata, index).await);
+    Ok(Committed { body: RevocationResponse { log_id: index, warnings }, index })
+}
