@@ -1,5 +1,6 @@
 //! Details of the client request that caused a log entry.
 
+use crate::command::ACCESS_LEVEL;
 use crate::name::Tag;
 use crate::token_seed::TokenSeed;
 
@@ -19,6 +20,14 @@ pub struct ClientRequest {
     pub immutable_tags: TagPatterns,
     /// The new seed, if the command [replaces it](crate::Command::replaces_token_seed).
     pub token_seed: Option<TokenSeed>,
+}
+
+impl ClientRequest {
+    /// Returns the feature level that an entry with this request needs. A seed needs none, because it is in the entry
+    /// that sets the level.
+    pub fn level(&self) -> u32 {
+        if self.origin == Origin::default() && self.immutable_tags.0.is_empty() { 0 } else { ACCESS_LEVEL }
+    }
 }
 
 /// The origin of a request. Unknown fields are empty.

@@ -109,8 +109,11 @@ impl SigningKeys {
                 match stored.map(|stored| (stored, self.end_of_old_key(&stored))) {
                     Some((_, None)) => return,
                     Some((stored, Some(end))) if end <= clock::now_seconds() => {
-                        if let Err(cause) = self.metadata.propose(SYSTEM, stored.retire_old_key()).await {
-                            tracing::info!(job = "retire the old token key", %cause, "leader job failed, will retry");
+                        match self.metadata.propose(SYSTEM, stored.retire_old_key()).await {
+                            Ok(_) => tracing::info!("retired the token key without a seed"),
+                            Err(cause) => {
+                                tracing::info!(job = "retire the old token key", %cause, "leader job failed, will retry")
+                            }
                         }
                     }
                     _ => {}

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use trow_raft_types::command::ACCESS_LEVEL;
 use trow_raft_types::limits::OUTCOMES_PER_PROPOSER;
 use trow_raft_types::{ClientRequest, Command, Envelope, NodeId, clock};
 
@@ -68,7 +67,7 @@ impl SequenceNumber<'_> {
             seq: self.seq,
             now: clock::now(),
             actor: actor.to_owned(),
-            level: command.level().max(if request == ClientRequest::default() { 0 } else { ACCESS_LEVEL }),
+            level: command.level().max(request.level()),
             command,
             request,
         }

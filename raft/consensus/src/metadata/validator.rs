@@ -8,9 +8,9 @@
 use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
 use tonic::{Request, Status};
-use trow_raft_types::command::{ACCESS_LEVEL, max_level};
+use trow_raft_types::command::max_level;
 use trow_raft_types::limits::{ACTOR_MAX, ENTRY_MAX};
-use trow_raft_types::{ClientRequest, Command, Digest, Envelope, NodeId, Planted, codec};
+use trow_raft_types::{Command, Digest, Envelope, NodeId, Planted, codec};
 
 use super::log_limiter::{LogLimiter, LogTopic};
 use super::raft_status::{EntryPosition, RaftStatus};
@@ -152,7 +152,7 @@ fn check_well_formed(len: usize, envelope: &Envelope) -> Result<(), &'static str
     if envelope.actor.len() > ACTOR_MAX {
         return Err("the proposal's actor name is too long");
     }
-    if envelope.request != ClientRequest::default() && envelope.level < ACCESS_LEVEL {
+    if envelope.level < envelope.request.level() {
         return Err("the proposal uses features above its declared feature level");
     }
     match envelope.command.manifest() {
