@@ -25,7 +25,7 @@ use trow_api_policy::image_policy::{Invalid, LENGTH_MAX};
 use trow_api_spec::Prefixes;
 use trow_raft_consensus::blocking;
 use trow_raft_state::PolicyKind;
-use trow_raft_types::command::{ACCESS_LEVEL, RECORDS_LEVEL, SCAN_LEVEL};
+use trow_raft_types::command::{ACCESS_LEVEL, CREDENTIALS_LEVEL, RECORDS_LEVEL, SCAN_LEVEL};
 use trow_raft_types::{Command, Outcome, Rejection};
 
 use super::error::AdminError;
@@ -34,7 +34,7 @@ use super::metadata::{
 };
 use super::request::{self, Request};
 use super::revisions;
-use super::robots::scoped::manager_changes;
+use super::robots::scoped::{manager_changes, manager_gains};
 use super::router::Scope;
 use crate::metadata::Committed;
 
@@ -136,20 +136,25 @@ async fn validate(
             AdminError::Conflict(format!("the access policy was not set, because it has `scan`: {error}"))
         })?;
     }
+    if document.names_scoped_robots() {
+        metadata.check_level(CREDENTIALS_LEVEL).map_err(|error| {
+            AdminError::Conflict(format!(
+                "the access policy was not set, because it has a rule for scoped robot accounts: {error}"
+            ))
+        })?;
+    }
     let view = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?;
     let current = view.access()?;
     let (old, is_admin, reader) = (auth.parts().rules.get()?, caller.is_admin(), auth.clone());
     let read = move || {
         let mut warnings = document.protection_warnings(&view)?;
+        let (new, accounts) = (AccessRules::new(document.clone(), 0, Vec::new(), limits), reader.accounts()?);
         // Only an administrator can see all robot accounts.
         if is_admin {
-            warnings.extend(manager_changes(
-                &view,
-                &old,
-                &AccessRules::new(document.clone(), 0, Vec::new(), limits),
-            )?);
+            warnings.extend(manager_changes(&view, &old, &new)?);
         }
-        Ok::<_, AdminError>((warnings, reader.accounts()?, document))
+        warnings.extend(manager_gains(&old, &new, if is_admin { &accounts.scoped } else { &[] }));
+        Ok::<_, AdminError>((warnings, accounts, document))
     };
     let (of_state, accounts, document) = blocking(read).await?;
     let check = Validator::new(&document, &accounts);

@@ -113,7 +113,7 @@ impl RequiredPermission {
                 token.name, token.restriction
             ),
             Caller::ScopedRobot(account) => format!(
-                "{who} may not {what} {repo}: the account allows {}, in repositories that someone manages",
+                "{who} may not {what} {repo}: the account allows {}, in repositories that someone manages, and the pulls that a rule grants to scoped robot accounts",
                 account.restriction
             ),
             _ => format!("{who} may not {what} {repo}: {remedy}"),

@@ -72,6 +72,7 @@ impl ScopedRobot {
         let name = format!("{ROBOT_PREFIX}{key}");
         Some(Arc::new(ScopedRobotCaller {
             name,
+            scopes: self.scopes.iter().filter_map(|scope| scope.parse().ok()).collect(),
             restriction: self.restriction()?,
             expires_at: secret.expires_at,
         }))

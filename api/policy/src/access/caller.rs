@@ -6,6 +6,7 @@ use std::sync::Arc;
 use trow_raft_types::command::SYSTEM;
 
 use super::Restriction;
+use super::teams::TeamScope;
 
 /// The prefix of robot account names.
 pub const ROBOT_PREFIX: &str = "robot+";
@@ -47,6 +48,8 @@ pub struct RobotCaller {
 pub struct ScopedRobotCaller {
     /// The account name, including [`ROBOT_PREFIX`] and the scope.
     pub name: String,
+    /// The scopes in which the account was created.
+    pub scopes: Vec<TeamScope>,
     /// The permissions that are stored with the account.
     pub restriction: Restriction,
     /// The expiry of the secret that it authenticated with, in milliseconds since the Unix epoch.

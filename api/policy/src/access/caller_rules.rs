@@ -72,7 +72,10 @@ impl Permissions {
             (shown.can, shown.repos) = (vec![Verb::Pull], vec!["**".to_owned()]);
         }
         let is_usable = |verb: &Verb| match self.caller {
-            Caller::ScopedRobot(_) => *verb == Verb::Pull && self.rules.limits.pull,
+            Caller::ScopedRobot(_) => {
+                *verb == Verb::Pull
+                    && (self.rules.limits.pull || self.shared_rules().any(|it| std::ptr::eq(it, rule)))
+            }
             _ => restriction.has_verb(*verb),
         };
         let usable = Verb::CONTENT.into_iter().filter(is_usable);

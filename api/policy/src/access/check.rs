@@ -116,14 +116,22 @@ impl<'a> Validator<'a> {
     }
 
     fn manage_warnings(&self) -> impl Iterator<Item = String> {
-        let usable: HashSet<usize> = ManageRule::all(self.policy).iter().map(ManageRule::index).collect();
-        let rules = self.policy.rules.iter().enumerate();
-        rules.filter(move |(at, rule)| rule.can.contains(&Verb::Manage) && !usable.contains(at)).map(
-            |(_, rule)| {
-                let why = "only people can use `manage`, so the rule grants just push and delete";
-                format!("line {}: {}: {why}", rule.line.unwrap_or_default(), rule.name)
-            },
-        )
+        let manage_rules = ManageRule::all(self.policy);
+        let usable: HashSet<usize> = manage_rules.iter().map(ManageRule::index).collect();
+        self.policy.rules.iter().enumerate().flat_map(move |(at, rule)| {
+            let mut odd = Vec::new();
+            if rule.can.contains(&Verb::Manage) && !usable.contains(&at) {
+                odd.push("only people can use `manage`, so the rule grants just push and delete".to_owned());
+            }
+            for scope in rule.who.iter().filter_map(Principal::scope) {
+                if !self.policy.has_scope(&manage_rules, scope) {
+                    odd.push(format!(
+                        "no `manage` rule has exactly the scope {scope}, so no new robot account matches"
+                    ));
+                }
+            }
+            odd.into_iter().map(|why| format!("line {}: {}: {why}", rule.line.unwrap_or_default(), rule.name))
+        })
     }
 
     pub(super) fn members(&self, group: &str) -> &[Principal] {
@@ -136,7 +144,10 @@ impl<'a> Validator<'a> {
             Principal::User(name) => self.accounts.users.contains(name),
             Principal::Robot(name) => self.accounts.robots.contains_key(name),
             Principal::Group(name) => self.members(name).iter().any(|member| self.exists(member)),
-            Principal::Anyone | Principal::Subject { .. } | Principal::Claims { .. } => true,
+            Principal::Anyone
+            | Principal::ScopedRobots(_)
+            | Principal::Subject { .. }
+            | Principal::Claims { .. } => true,
         }
     }
 

@@ -120,6 +120,11 @@ pub fn for_name(
             note = (groups == Some(None)).then(|| format!("{name} does not exist or has expired"));
             robot(groups.flatten().cloned().unwrap_or_default())
         }
+        Ok(Principal::ScopedRobots(_)) => {
+            return Err(format!(
+                "{who} matches several accounts: use the full name of one from `trow robot list`"
+            ));
+        }
         Ok(Principal::Group(name)) => {
             let mut explanation = for_permissions(&rules.permissions(robot(vec![name.clone()])), repo);
             // The stand-in is a robot account, but the people in the group can use `manage`.
@@ -181,6 +186,24 @@ pub fn for_permissions(permissions: &Permissions, repo: &RepoName) -> Explanatio
         notes.push(format!(
             "no rule lets anyone manage {repo}, so the account's own permissions do not apply"
         ));
+    }
+    if let Caller::ScopedRobot(account) = permissions.caller()
+        && !permissions.may(Verb::Pull, repo)
+    {
+        let names_it = |who: &Principal| {
+            who.is_scoped_robots() && who.scope().is_none_or(|it| account.scopes.contains(it))
+        };
+        let rules = permissions.rules.policy.rules.iter().filter(|rule| rule.who.iter().any(names_it));
+        notes.extend(
+            rules
+                .filter(|rule| repo.kind().follows_access_rules() && rule.allows(Verb::Pull, repo, values))
+                .map(|rule| {
+                    format!(
+                        "{} does not apply, because no rule lets anyone manage the account's scope",
+                        rule.name
+                    )
+                }),
+        );
     }
     for (verb, setting) in [(Verb::Pull, "auth.anonymous_pull"), (Verb::Create, "auth.anonymous_push")] {
         if !permissions.settings_allow(verb)

@@ -142,7 +142,7 @@ fn group(r: &mut Reader, field: &Field, place: FieldValue<'_>, issuers: &[String
     let list = Some(place).filter(|place| !matches!(place.node.value, Value::Null));
     let members = r.items(list, |r, place| {
         let member = who(r, &place, issuers)?;
-        if matches!(member, Principal::Group(_) | Principal::Anyone) {
+        if matches!(member, Principal::Group(_) | Principal::Anyone | Principal::ScopedRobots(_)) {
             r.error(
                 &place.field,
                 place.node.at,
@@ -227,6 +227,12 @@ fn rule(r: &mut Reader, place: &FieldValue<'_>, issuers: &[String]) -> Option<Ru
             fields.at,
             "`anyone` cannot manage repositories: list specific users or groups",
         );
+    }
+    let grants_only_pull = rule.cluster.is_empty() && rule.can.iter().all(|verb| *verb == Verb::Pull);
+    if let Some(who) = rule.who.iter().find(|who| who.is_scoped_robots() && !grants_only_pull) {
+        let why =
+            format!("{who} can be granted only `can: [pull]`: move the other permissions to a separate rule");
+        r.error(&place.field, fields.at, why);
     }
     if rule.cluster.contains(&ClusterPermission::Admin) && fields.has("repos") {
         r.error(

@@ -18,6 +18,8 @@ pub struct Permissions {
     pub(super) groups: BTreeSet<String>,
     /// The indexes of the rules that apply to the caller, in ascending order.
     pub(super) rule_indexes: Vec<usize>,
+    /// Those of them that name the caller as a scoped robot account.
+    pub(super) shared_indexes: Vec<usize>,
 }
 
 /// The rule that grants a permission.
@@ -55,7 +57,8 @@ impl Permissions {
     }
 
     /// Returns whether the caller may pull from `repo` as an authenticated caller, which private upstream registries
-    /// and private imported images require. Outside its [`Restriction`](super::Restriction), a caller is anonymous.
+    /// and private imported images require. Outside its [`Restriction`](super::Restriction) and the rules for scoped
+    /// robot accounts, a caller is anonymous.
     pub fn may_pull_private(&self, repo: &RepoName) -> bool {
         self.is_authenticated && self.decide_as_self(Verb::Pull, repo).is_some()
     }
@@ -81,11 +84,15 @@ impl Permissions {
     fn decide_as_self(&self, verb: Verb, repo: &RepoName) -> Option<Grant<'_>> {
         let (kind, follows_rules) = (repo.kind(), repo.kind().follows_access_rules());
         let is_outside = self.caller.restriction().is_some_and(|it| !follows_rules || !it.allows(verb, repo));
+        if matches!(self.caller, Caller::ScopedRobot(_)) {
+            let own = (!is_outside && self.rules.is_managed(repo)).then_some(SCOPED_ACCOUNT);
+            let mut shared = self.shared_rules().filter(|_| verb == Verb::Pull && follows_rules);
+            return own.or_else(|| {
+                shared.find(|rule| rule.allows(verb, repo, Placeholders::default())).map(Rule::grant)
+            });
+        }
         if is_outside || verb == Verb::Manage && kind != RepoKind::Local {
             return None;
-        }
-        if matches!(self.caller, Caller::ScopedRobot(_)) {
-            return self.rules.is_managed(repo).then_some(SCOPED_ACCOUNT);
         }
         let is_open =
             self.settings_allow(verb) && follows_rules && (verb != Verb::Manage || self.caller.is_person());
@@ -131,7 +138,8 @@ impl Permissions {
             Caller::ScopedRobot(robot) => {
                 let mut own = robot.restriction.repos.iter().filter(|_| has_verb);
                 own.any(|pattern| pattern.can_match_under(prefix, Placeholders::default()))
-                    || by_rules && verb == Verb::Pull && self.rules.limits.pull
+                    || verb == Verb::Pull
+                        && (by_rules && self.rules.limits.pull || self.shared_rules().any(reaches))
             }
             _ => {
                 has_verb && (by_rules || self.cluster_rule(ClusterPermission::implying(verb, true)).is_some())
@@ -176,6 +184,10 @@ impl Permissions {
 
     pub(super) fn applicable_rules(&self) -> impl Iterator<Item = &Rule> {
         self.rule_indexes.iter().map(|at| &self.rules.policy.rules[*at])
+    }
+
+    pub(super) fn shared_rules(&self) -> impl Iterator<Item = &Rule> {
+        self.shared_indexes.iter().map(|at| &self.rules.policy.rules[*at])
     }
 
     pub(super) fn placeholders(&self) -> Placeholders<'_> {

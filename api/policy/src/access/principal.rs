@@ -6,6 +6,7 @@ use std::str::FromStr;
 use trow_raft_types::request::wildcard_match;
 
 use super::caller::{Caller, OidcCaller, ROBOT_PREFIX, is_valid_name};
+use super::teams::TeamScope;
 
 /// An entry of a rule's `who` list, or a member of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -17,6 +18,8 @@ pub(super) enum Principal {
     User(String),
     /// A robot account, by its prefixed name.
     Robot(String),
+    /// The scoped robot accounts of one scope, or of all scopes.
+    ScopedRobots(Option<TeamScope>),
     Group(String),
     /// Tokens from an OIDC provider whose subject matches the pattern.
     Subject {
@@ -36,6 +39,28 @@ impl Principal {
         match self {
             Principal::Subject { issuer, .. } | Principal::Claims { issuer, .. } => Some(issuer),
             _ => None,
+        }
+    }
+
+    pub(super) fn is_scoped_robots(&self) -> bool {
+        matches!(self, Principal::ScopedRobots(_))
+    }
+
+    /// Returns the scope, if the principal is the scoped robot accounts of one scope.
+    pub(super) fn scope(&self) -> Option<&TeamScope> {
+        if let Principal::ScopedRobots(scope) = self { scope.as_ref() } else { None }
+    }
+
+    /// Parses a subject for scoped robot accounts, without its prefix.
+    fn scoped_robots(text: &str) -> Result<Principal, &'static str> {
+        match text.strip_suffix("+*") {
+            Some("*") => Ok(Principal::ScopedRobots(None)),
+            Some(scope) => TeamScope::from_name(scope).map(|scope| Principal::ScopedRobots(Some(scope))).ok_or(
+                "write one scope as in an account's name, with + for / and no final wildcard, such as robot+home+alice+*",
+            ),
+            None => Err(
+                "no rule can name a single scoped robot account: use robot+SCOPE+* for those of one scope, or robot+*+* for all",
+            ),
         }
     }
 
@@ -78,6 +103,10 @@ impl FromStr for Principal {
                 Caller::ANONYMOUS => {
                     Err("use `anyone`, which matches both anonymous and authenticated clients")
                 }
+                _ if text.strip_prefix(ROBOT_PREFIX).is_some_and(|name| name.contains('+')) => {
+                    Principal::scoped_robots(&text[ROBOT_PREFIX.len()..])
+                }
+                "robot+*" => Err("use robot+*+* for all scoped robot accounts, and a group for others"),
                 _ if text.contains('*') => {
                     Err("* is only valid after an issuer name: use `users`, `anyone` or a group")
                 }
@@ -85,9 +114,6 @@ impl FromStr for Principal {
                     Err("a name must not contain spaces: separate names with commas")
                 }
                 _ => match text.strip_prefix(ROBOT_PREFIX) {
-                    Some(name) if name.contains('+') => {
-                        Err("no rule applies to a scoped robot account, whose permissions are stored with it")
-                    }
                     Some(name) => plain(name).map(|_| Principal::Robot(text.to_owned())),
                     None => Ok(Principal::User(text.to_owned())),
                 },
@@ -102,6 +128,8 @@ impl fmt::Display for Principal {
             Principal::Anyone => f.write_str("anyone"),
             Principal::Users => f.write_str("users"),
             Principal::User(name) | Principal::Robot(name) => f.write_str(name),
+            Principal::ScopedRobots(None) => write!(f, "{ROBOT_PREFIX}*+*"),
+            Principal::ScopedRobots(Some(scope)) => write!(f, "{ROBOT_PREFIX}{}+*", scope.to_name()),
             Principal::Group(name) => write!(f, "group:{name}"),
             Principal::Subject { issuer, pattern } => write!(f, "{issuer}:{pattern}"),
             Principal::Claims { issuer, claims } => {

@@ -140,8 +140,12 @@ impl AccessRules {
         }
         let wider = groups.iter().map(|name| Principal::Group(name.clone())).chain([Principal::Anyone]);
         mentions.extend(wider.filter_map(|who| self.by_name.get(&who)));
+        let shared_indexes = match &caller {
+            Caller::ScopedRobot(account) => self.shared_rules(account),
+            _ => Vec::new(),
+        };
         let mut named_in: Vec<usize> =
-            mentions.iter().flat_map(|mentions| &mentions.rules).copied().collect();
+            mentions.iter().flat_map(|mentions| &mentions.rules).chain(&shared_indexes).copied().collect();
         named_in.sort_unstable();
         named_in.dedup();
         Permissions {
@@ -150,7 +154,13 @@ impl AccessRules {
             is_authenticated: has_name,
             groups,
             rule_indexes: named_in,
+            shared_indexes,
         }
+    }
+
+    /// Returns the indexes of the rules that list `who` directly. It must not be an OIDC principal.
+    pub(super) fn rules_naming(&self, who: &Principal) -> &[usize] {
+        self.by_name.get(who).map_or(&[], |mentions| &mentions.rules)
     }
 
     /// Returns the patterns of the immutable tags in `repo`.
@@ -165,15 +175,13 @@ impl AccessRules {
 
     /// Returns the repository patterns of the rules for `anyone`.
     pub fn patterns_for_anyone(&self) -> Vec<String> {
-        let for_anyone =
-            self.by_name.get(&Principal::Anyone).into_iter().flat_map(|mentions| &mentions.rules);
+        let for_anyone = self.rules_naming(&Principal::Anyone).iter();
         for_anyone.flat_map(|at| &self.policy.rules[*at].repos).map(|pattern| pattern.to_glob()).collect()
     }
 
     /// Returns whether a rule allows `anyone` to pull from `repo`.
     pub fn lets_anyone_pull(&self, repo: &RepoName) -> bool {
-        let for_anyone =
-            self.by_name.get(&Principal::Anyone).into_iter().flat_map(|mentions| &mentions.rules);
+        let for_anyone = self.rules_naming(&Principal::Anyone).iter();
         for_anyone
             .map(|at| &self.policy.rules[*at])
             .any(|rule| rule.allows(Verb::Pull, repo, Placeholders::default()))

@@ -3,6 +3,7 @@
 //! - **Invariant:** a caller manages a pattern only if one rule provably grants `manage` on all of its matches.
 
 mod scope;
+mod shared;
 #[cfg(test)]
 mod tests;
 
@@ -15,6 +16,7 @@ use super::pattern::{Placeholders, RepoPattern};
 use super::principal::Principal;
 use super::{AccessPolicy, AccessRules, Permissions, Restriction, Rule, Verb};
 pub use scope::{TeamScope, account_name, is_scoped_name};
+pub use shared::ManagerGain;
 
 /// The patterns of the repositories that nobody can manage.
 const RESERVED: [&str; 2] = ["f/**", STAGING_REPO];
@@ -47,7 +49,10 @@ impl ManageRule {
     }
 
     /// Returns each person with their value of `<user>`. For `users`, any segment of `name` could be that value.
-    fn candidates<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a Principal, Placeholders<'a>)> {
+    fn candidates<'s: 'a, 'a>(
+        &'s self,
+        name: &'a str,
+    ) -> impl Iterator<Item = (&'s Principal, Placeholders<'a>)> {
         self.people.iter().flat_map(move |who| {
             let users: Vec<Option<&str>> = match who {
                 Principal::User(user) => vec![Some(user)],

@@ -24,7 +24,7 @@ use super::{overlap_warning, unknown};
 use crate::error::AdminError;
 use crate::lifetime::{self, DEFAULT_LIFETIME};
 use crate::metadata::{Committed, READ_BEFORE_WRITE_TIMEOUT, propagate_access};
-pub(crate) use report::{list, manager_changes};
+pub(crate) use report::{list, manager_changes, manager_gains};
 
 /// The maximum number of accounts in one scope.
 const ACCOUNTS_MAX: u64 = 100;

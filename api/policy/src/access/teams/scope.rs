@@ -19,7 +19,7 @@ const ALL: &str = "**";
 
 /// A pattern of a `manage` rule without its trailing wildcards, such as `team-a`. It includes the repositories
 /// that match it, and all below them.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TeamScope(String);
 
 impl TeamScope {
@@ -55,7 +55,23 @@ impl TeamScope {
         text.parse().is_ok_and(|other| self.patterns().any(|pattern| pattern.overlaps(&other)))
     }
 
-    fn patterns(&self) -> impl Iterator<Item = RepoPattern> {
+    /// Returns whether every repository of `other` is in this scope. May be false although it is.
+    pub(super) fn contains(&self, other: &TeamScope) -> bool {
+        self == other || other.patterns().all(|inner| self.patterns().any(|outer| outer.contains(&inner)))
+    }
+
+    /// Parses a scope as it is written in an account's name.
+    pub(in crate::access) fn from_name(text: &str) -> Option<TeamScope> {
+        let scope: TeamScope = text.replace('+', "/").parse().ok()?;
+        (scope.to_name() == text && !text.contains('<')).then_some(scope)
+    }
+
+    /// Returns the scope as it is written in an account's name.
+    pub(in crate::access) fn to_name(&self) -> String {
+        self.0.replace('/', "+")
+    }
+
+    pub(super) fn patterns(&self) -> impl Iterator<Item = RepoPattern> {
         [self.0.clone(), format!("{}/**", self.0)].into_iter().filter_map(|text| text.parse().ok())
     }
 }
@@ -79,7 +95,7 @@ impl fmt::Display for TeamScope {
 /// # Errors
 /// Returns a message for the user if the name would be too long.
 pub fn account_name(scopes: &BTreeSet<TeamScope>, name: &str) -> Result<String, String> {
-    let scopes: Vec<String> = scopes.iter().map(|scope| scope.0.replace('/', "+")).collect();
+    let scopes: Vec<String> = scopes.iter().map(TeamScope::to_name).collect();
     let full = format!("{}+{name}", scopes.join("~"));
     let why = || {
         format!(

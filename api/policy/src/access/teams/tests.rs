@@ -1,5 +1,7 @@
 //! What managers, scoped robot accounts and personal access tokens can do.
 
+mod shared;
+
 use std::sync::Arc;
 
 use proptest::prelude::*;
@@ -64,6 +66,7 @@ fn restriction(can: Verb, repos: &str) -> Restriction {
 fn scoped(restriction: Restriction) -> Caller {
     Caller::ScopedRobot(Arc::new(ScopedRobotCaller {
         name: "robot+a+ci".to_owned(),
+        scopes: vec!["a".parse().unwrap()],
         restriction,
         expires_at: 0,
     }))

@@ -1,13 +1,14 @@
 //! Describes scoped robot accounts: who knows their secrets, and who manages them. All functions block.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use trow_api_admin::text::join_names;
 use trow_api_admin::types::access::{RobotAccount, ScopedAccount};
 use trow_api_oci::Auth;
 use trow_api_oci::auth::scoped_robot::ScopedRobot;
 use trow_api_oci::records::Record as _;
-use trow_api_policy::access::{AccessRules, Permissions, ROBOT_PREFIX};
+use trow_api_policy::access::{AccessRules, Permissions, ROBOT_PREFIX, ScopedRobotCaller};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::clock::now;
 
@@ -15,7 +16,7 @@ use super::{is_visible, manages_all};
 use crate::blob::rfc3339;
 use crate::robots::recipients::rotation_reason;
 
-/// The maximum number of accounts that one warning names.
+/// The maximum number of names in one list.
 const NAMED_MAX: usize = 100;
 
 /// Returns the accounts that the caller can see.
@@ -89,10 +90,7 @@ pub(crate) fn manager_changes(
         }
     })?;
     let warning = |(names, text): (Vec<String>, &str)| {
-        let more = format!("{} more", names.len().saturating_sub(NAMED_MAX));
-        let shown = names.iter().take(NAMED_MAX).chain((names.len() > NAMED_MAX).then_some(&more));
-        (!names.is_empty())
-            .then(|| format!("{text}: {}", join_names(&shown.map(String::as_str).collect::<Vec<_>>())))
+        (!names.is_empty()).then(|| format!("{text}: {}", first_of(&names)))
     };
     let warnings = [
         (
@@ -105,4 +103,31 @@ pub(crate) fn manager_changes(
         ),
     ];
     Ok(warnings.into_iter().filter_map(warning).collect())
+}
+
+/// Returns warnings that name the managers who can pull more through scoped robot accounts under `new`.
+pub(crate) fn manager_gains(
+    old: &AccessRules,
+    new: &AccessRules,
+    accounts: &[Arc<ScopedRobotCaller>],
+) -> Vec<String> {
+    let gains = new.manager_gains(old, accounts);
+    let mut warnings = Vec::from_iter(gains.iter().take(NAMED_MAX).map(|gain| {
+        format!(
+            "these managers gain pull access to {}, because they can get the secret of a scoped robot account: {}",
+            first_of(&gain.repos),
+            first_of(&gain.managers)
+        )
+    }));
+    let more: usize = gains.iter().skip(NAMED_MAX).map(|gain| gain.managers.len()).sum();
+    warnings.extend(
+        (more > 0).then(|| format!("{more} more managers gain access through scoped robot accounts")),
+    );
+    warnings
+}
+
+fn first_of(names: &[String]) -> String {
+    let more = format!("{} more", names.len().saturating_sub(NAMED_MAX));
+    let shown = names.iter().take(NAMED_MAX).chain((names.len() > NAMED_MAX).then_some(&more));
+    join_names(&shown.map(String::as_str).collect::<Vec<_>>())
 }
