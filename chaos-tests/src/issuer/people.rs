@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION, RETRY_AFTER};
 use hyper::{Request, Response};
 use reqwest::Url;
 use serde_json::{Value, json};
@@ -39,6 +39,14 @@ pub struct Accounts {
     pub wants_secret_in_form: bool,
     /// The response to every refresh, instead of the usual one.
     pub refresh_error: Option<OauthError>,
+    /// The response to every userinfo request, instead of the usual one.
+    pub userinfo_error: Option<OauthError>,
+    /// The claims that userinfo omits.
+    pub not_in_userinfo: Vec<&'static str>,
+    /// The number of refreshes that are accepted in each second. The others get 429.
+    pub refreshes_per_second: Option<usize>,
+    /// The Unix time of each accepted refresh.
+    pub refreshed_at: Vec<u64>,
     /// Every refresh token that was issued.
     pub issued: Vec<String>,
     /// How often a refresh token was used after it had been replaced.
@@ -57,6 +65,11 @@ impl Accounts {
             name.to_owned(),
             json!({ "sub": sub, "email": email, "email_verified": true, "groups": groups }),
         );
+    }
+
+    /// Revokes the refresh tokens of the account `name`, as signing it out everywhere does.
+    pub fn sign_out(&mut self, name: &str) {
+        self.tokens.retain(|_, account| account != name);
     }
 
     pub(super) fn endpoints(&self, url: &str) -> Value {
@@ -82,18 +95,22 @@ impl Accounts {
                     .expect("a valid URL");
             }
             "/token" => self.token(url, &parse(request.body()), credentials, key),
-            _ => {
-                let account = self.tokens.get(credentials.trim_start_matches("Bearer "));
-                account.and_then(|name| self.accounts.get(name)).cloned().ok_or((401, "invalid_token"))
-            }
+            _ => self.userinfo(credentials),
         };
         let (status, body) =
             result.map_or_else(|(status, code)| (status, json!({ "error": code })), |body| (200, body));
-        Response::builder()
-            .status(status)
-            .header(CONTENT_TYPE, "application/json")
-            .body(body.to_string())
-            .expect("a valid status")
+        let response = Response::builder().status(status);
+        let response = if status == 429 { response.header(RETRY_AFTER, "1") } else { response };
+        response.header(CONTENT_TYPE, "application/json").body(body.to_string()).expect("a valid status")
+    }
+
+    fn userinfo(&self, credentials: &str) -> Result<Value, OauthError> {
+        self.userinfo_error.map_or(Ok(()), Err)?;
+        let account = self.tokens.get(credentials.trim_start_matches("Bearer "));
+        let claims = account.and_then(|name| self.accounts.get(name)?.as_object());
+        let mut claims = claims.cloned().ok_or((401, "invalid_token"))?;
+        claims.retain(|name, _| !self.not_in_userinfo.contains(&name.as_str()));
+        Ok(claims.into())
     }
 
     fn authorize(&mut self, url: &str, query: Form) -> String {
@@ -167,6 +184,12 @@ impl Accounts {
     /// Returns the token's account. The token remains valid if the request fails for another reason.
     fn use_refresh_token(&mut self, token: &str) -> Result<String, OauthError> {
         self.refresh_error.map_or(Ok(()), Err)?;
+        let second = now();
+        let recent = self.refreshed_at.iter().rev().take_while(|at| **at == second).count();
+        if self.refreshes_per_second.is_some_and(|limit| recent >= limit) {
+            return Err((429, "too_many_requests"));
+        }
+        self.refreshed_at.push(second);
         match self.tokens.get(token).cloned() {
             Some(account) if self.accounts.contains_key(&account) => {
                 self.tokens.remove(token);

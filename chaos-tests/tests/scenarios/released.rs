@@ -11,6 +11,7 @@ pub mod review;
 mod scan;
 mod signed;
 mod sso;
+mod token_key;
 mod trust;
 mod upgraded;
 mod write;

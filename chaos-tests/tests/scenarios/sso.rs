@@ -2,8 +2,12 @@
 
 mod callers;
 mod cli;
+mod credentials;
 pub mod fixture;
 mod login;
+mod provider_faults;
 mod rechecks;
+mod revocation;
+mod rotation;
 mod teams;
 mod tokens;

@@ -7,9 +7,10 @@ use anyhow::{Result, ensure};
 use chaos_tests::client::Client;
 use chaos_tests::cluster::Cluster;
 use chaos_tests::issuer::{AUDIENCE, Algorithm, CLIENT_SECRET, Issuer, UserAgent};
+use chaos_tests::tool::Tool;
 use reqwest::Method;
 use serde_json::{Value, json};
-use trow_raft_types::command::RECORDS_LEVEL;
+use trow_raft_types::command::{CREDENTIALS_LEVEL, RECORDS_LEVEL};
 
 use super::writer::Writer;
 
@@ -44,16 +45,19 @@ pub async fn identity(client: &Client, credentials: &str) -> Result<Value> {
 impl Writer {
     /// With static keys and without refresh tokens, a node that opens this data never contacts the provider.
     pub async fn sso(&mut self, cluster: &Cluster) -> Result<()> {
-        if cluster.admin.status(&self.next()).await?["level"].as_u64() < Some(RECORDS_LEVEL.into()) {
+        let level = cluster.admin.status(&self.next()).await?["level"].as_u64();
+        if level < Some(RECORDS_LEVEL.into()) {
             return Ok(());
         }
+        let has_seed = level >= Some(CREDENTIALS_LEVEL.into());
+        let shared = if has_seed { ", { who: [robot+team+*], can: [pull], repos: [base/**] }" } else { "" };
         let (issuer, server) = (Issuer::with(Algorithm::Es256).await?, &cluster.nodes[0].client);
         let (console, file) = (format!("http://{server}/ui/"), cluster.root().join("access.log"));
         let policy = format!(
             "version: 1
 issuers: {{ corp: {{ url: '{}', audience: {AUDIENCE}, keys: {}, login: {{ console: '{console}' }} }} }}
 groups: {{ team: [{{ issuer: corp, claims: {{ groups: a }} }}] }}
-rules: [{{ who: [group:team], can: [manage], repos: [team/**] }}, {{ who: [anyone], can: [push], repos: ['**'] }}]",
+rules: [{{ who: [group:team], can: [manage], repos: [team/**] }}, {{ who: [anyone], can: [push], repos: ['**'] }}{shared}]",
             issuer.url,
             issuer.key_set()
         );
@@ -79,6 +83,15 @@ rules: [{{ who: [group:team], can: [manage], repos: [team/**] }}, {{ who: [anyon
             ));
         }
         trow(&["sso", "block", "bob@example.com"]).await?;
+        if has_seed {
+            // The robot account has a recipient, and its login depends on the seed.
+            let (_, secret, _) =
+                cluster.admin.run(server, &["robot", "create", "ci", "--expires", "never"]).await?;
+            let home = tempfile::tempdir()?;
+            let cli = Tool::new("robot", home.path())?.program(&cluster.admin.program);
+            let arguments = ["login", &format!("http://{server}"), "--user", "robot+ci", "--print"];
+            secrets.push(format!("x:{}", cli.run_with(&arguments, secret.trim()).await?.trim()));
+        }
         for credentials in secrets {
             let found = identity(&self.next(), &credentials).await?;
             self.record.identities.insert(credentials, found);

@@ -14,7 +14,8 @@ use chaos_tests::report::{check_history, scenario};
 use chaos_tests::upstream::Upstream;
 use chaos_tests::{audit, binary, fault};
 use trow_raft_types::command::{
-    MUTATE_LEVEL, PRESENCE_LEVEL, RECORDS_LEVEL, SCAN_LEVEL, SYNTAX_LEVEL, TRUST_LEVEL, WORKLOADS_LEVEL,
+    CREDENTIALS_LEVEL, MUTATE_LEVEL, PRESENCE_LEVEL, RECORDS_LEVEL, SCAN_LEVEL, SYNTAX_LEVEL, TRUST_LEVEL,
+    WORKLOADS_LEVEL,
 };
 
 use super::opened::{alone, risen};
@@ -34,6 +35,8 @@ const MANAGE: &str = "version: 1\nrules: [{who: [users], can: [manage], repos: [
 /// An access policy and an image policy that need feature level 17.
 const SCAN: &str = "version: 1\nrules: [{who: [robot+scan], cluster: [scan]}]\n";
 const VULNERABILITIES: &str = "version: 1\nvulnerabilities: none\n";
+/// An access policy that needs feature level 22.
+const SHARED: &str = "version: 1\nrules: [{who: [robot+*+*], can: [pull], repos: [base/**]}]\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_node_is_upgraded_with_all_that_it_has() {
@@ -142,6 +145,9 @@ async fn three(released: &Path, fixture: Option<&str>) -> Result<()> {
         let policy = "version: 1\nvulnerabilityControllers: []\n";
         set(&cluster, "policy", policy, 1, "because it has `vulnerabilityControllers`").await?;
     }
+    if (SYNTAX_LEVEL..CREDENTIALS_LEVEL).contains(&u32::try_from(record.level)?) {
+        set(&cluster, "access", SHARED, 1, "because it has a rule for scoped robot accounts").await?;
+    }
     for index in 0..3 {
         stop(&mut cluster, index)?;
     }
@@ -209,6 +215,7 @@ async fn three(released: &Path, fixture: Option<&str>) -> Result<()> {
     cluster.admin.program = binary::trow();
     set(&cluster, "access", MANAGE, 0, "").await?;
     set(&cluster, "access", SCAN, 0, "").await?;
+    set(&cluster, "access", SHARED, 0, "").await?;
     set(&cluster, "policy", VULNERABILITIES, 0, "").await?;
     cluster.done();
     Ok(())

@@ -13,21 +13,27 @@ use super::fixture::{REPOS, Registry, request, run, text};
 
 /// Each caller with its permissions on the admin API, and its actions on `public`, `team-a` and `team-b`.
 /// A `w` means pushing and deleting, and an `r` only pulling.
-const CALLERS: [(&str, &str, &str); 13] = [
+const CALLERS: [(&str, &str, &str); 14] = [
     ("anonymous", "", "r--"),
     ("admin token", "authenticated view audit scan admin manage", "www"),
-    ("local manager", "authenticated manage", "rw-"),
+    ("local manager", "authenticated manage person", "rw-"),
     ("robot in a managing group", "authenticated", "rw-"),
     ("workload in a managing group", "authenticated", "rw-"),
     ("scoped robot", "authenticated", "rw-"),
-    ("sso manager", "authenticated manage sso", "rw-"),
+    ("scoped robot with a rule for its scope", "authenticated", "rr-"),
+    ("sso manager", "authenticated manage sso person", "rw-"),
     ("sso manager's token", "authenticated", "rw-"),
-    ("sso auditor", "authenticated view audit sso", "r--"),
+    ("sso auditor", "authenticated view audit sso person", "r--"),
     ("sso auditor's token", "authenticated", "r--"),
-    ("sso administrator", "authenticated view audit scan admin manage sso", "www"),
+    ("sso administrator", "authenticated view audit scan admin manage sso person", "www"),
     ("sso administrator's token", "authenticated", "www"),
     ("sso administrator's narrow token", "authenticated", "rr-"),
 ];
+/// No caller has an account of the scope `team-b`.
+const SHARED_RULES: &str = "  - { who: [group:team-b], can: [manage], repos: [team-c/**] }
+  - { who: [robot+team-c+*], can: [pull], repos: [team-a/**] }
+  - { who: [robot+team-b+*], can: [pull], repos: [team-b/**] }
+";
 /// Each console page with the permission that it needs.
 const PAGES: [(&str, &str); 23] = [
     ("nodes", "admin"),
@@ -55,8 +61,9 @@ const PAGES: [(&str, &str); 23] = [
     ("replication/", "view"),
 ];
 /// The permissions of the routes for accounts, independently of their declarations.
-const ACCOUNT_ROUTES: [(&str, &str); 6] = [
-    ("/login", "none"),
+const ACCOUNT_ROUTES: [(&str, &str); 7] = [
+    ("post /login", "none"),
+    ("delete /logins", "person"),
     ("/robots", "manage"),
     ("/tokens", "sso"),
     ("get /sso/", "audit"),
@@ -75,9 +82,8 @@ async fn table() -> Result<()> {
         Issuer::with(Algorithm::Es256).await?,
     );
     let issuers = format!("issuers:\n  ci: {{ url: '{}', audience: {AUDIENCE} }}\n", ci.url);
-    registry
-        .set(&registry.policy().replace("issuers:\n", &issuers).replace(", lu]", ", lu, 'ci:*']"))
-        .await?;
+    let policy = registry.policy().replace("issuers:\n", &issuers).replace(", lu]", ", lu, 'ci:*']");
+    registry.set(&(policy + SHARED_RULES)).await?;
     let document: Value = serde_json::from_slice(
         &request(&registry.admin()?, Method::GET, "/-/trow/v1/openapi.json", "").await?.body,
     )?;
@@ -121,6 +127,10 @@ async fn credentials(registry: &Registry, ci: &Issuer) -> Result<Vec<Option<(&'s
         ("robot+ci", robot),
         ("x", ci.token(json!({}))),
         ("robot+team-a+ci", run(&alice, "robot create ci --can push,delete --repos team-a/app").await?),
+        (
+            "robot+team-c+ci",
+            run(&registry.cli("bob").await?.0, "robot create ci --can push,delete --repos team-c/**").await?,
+        ),
         ("x", manager),
         ("x", run(&alice, "token create all").await?),
         ("x", auditor),
@@ -153,7 +163,9 @@ async fn routes(
                 "{route}"
             );
             // These act without any parameter, or send a stream.
-            if permission == "admin" && has("admin") && !path.starts_with("/sso/") {
+            if has(permission)
+                && (permission == "person" || permission == "admin" && !path.starts_with("/sso/"))
+            {
                 continue;
             }
             let required = operation["parameters"]

@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use chaos_tests::binary;
 use chaos_tests::browser::proxy::Proxy;
 use chaos_tests::client::{Client, Response};
 use chaos_tests::cluster::Plan;
@@ -15,6 +14,7 @@ use chaos_tests::issuer::{AUDIENCE, Algorithm, CLIENT_SECRET, Issuer, UserAgent}
 use chaos_tests::test_cluster::{TestCluster, WAIT_LIMIT};
 use chaos_tests::tool::Tool;
 use chaos_tests::wait::until;
+use chaos_tests::{binary, metrics};
 use reqwest::Method;
 
 use crate::pull_through::private::WONDERLAND;
@@ -63,11 +63,15 @@ pub struct Registry {
 impl Registry {
     /// Starts the nodes with a recheck interval of 2 s, and the local user lu. `more` precedes the other settings.
     pub async fn start(nodes: usize, more: &str) -> Result<Registry> {
+        Registry::start_with(nodes, more, "recheck_interval = '2s'").await
+    }
+
+    /// Like [`Registry::start`], with these settings in `[auth.sso]`.
+    pub async fn start_with(nodes: usize, more: &str, sso: &str) -> Result<Registry> {
         let (dir, issuer) = (tempfile::tempdir()?, Issuer::with(Algorithm::Es256).await?);
         let users = dir.path().join("users");
         std::fs::write(&users, WONDERLAND.replace("alice", "lu"))?;
-        let plan =
-            Plan::of(nodes).config(&format!("{more}\n{}", settings(dir.path(), "recheck_interval = '2s'")?));
+        let plan = Plan::of(nodes).config(&format!("{more}\n{}", settings(dir.path(), sso)?));
         let fixture =
             TestCluster::start(plan.env("TROW_AUTH_HTPASSWD", &users.display().to_string()).env(
                 "TROW_LOG",
@@ -165,6 +169,38 @@ impl Registry {
             .as_str()
             .context("a state")?
             .to_owned())
+    }
+
+    /// Returns the text of the status warning of this kind.
+    pub async fn warning(&self, kind: &str) -> Result<Option<String>> {
+        let status = self.fixture.json("cluster status").await?;
+        let found = status["warnings"].as_array().into_iter().flatten().find(|it| it["kind"] == kind);
+        Ok(found.map(ToString::to_string))
+    }
+
+    /// Waits until the status has a warning of this kind that contains `text`, or with `None`, until it has none.
+    pub async fn until_warning(&self, kind: &str, text: Option<&str>) -> Result<()> {
+        let is_reached = async || {
+            let found = self.warning(kind).await?;
+            ensure!(found.is_some() == text.is_some(), "{found:?}");
+            ensure!(found.iter().zip(text).all(|(found, text)| found.contains(text)), "{found:?}");
+            Ok(true)
+        };
+        until(&format!("the warning {kind} is {text:?}"), WAIT_LIMIT, is_reached).await.map(drop)
+    }
+
+    /// Waits until the first node reports this value for a metric without labels.
+    pub async fn until_metric(&self, name: &str, value: u64) -> Result<()> {
+        let (ops, line) = (&self.fixture.cluster.nodes[0].ops, format!("{name} {value}"));
+        let is_reported = async || Ok(metrics::scrape(ops).await?.lines().any(|it| it == line));
+        until(&line, WAIT_LIMIT, is_reported).await.map(drop)
+    }
+
+    /// Waits until the provider has accepted `count` more refreshes.
+    pub async fn until_rechecks(&self, count: usize) -> Result<()> {
+        let done = || self.issuer.people(|people| people.refreshed_at.len());
+        let enough = done() + count;
+        until("further rechecks", WAIT_LIMIT, async || Ok(done() >= enough)).await.map(drop)
     }
 
     /// Returns the subject and the action of each audit record of this type.

@@ -146,20 +146,14 @@ async fn access_ends_with_the_session_without_a_refresh_token_and_after_the_grac
         // The shorter times apply from the next login and the next recheck. A kill could lose a rotated token.
         let times = [("TROW_AUTH_SESSION_TTL", "3s"), ("TROW_AUTH_SSO_GRACE", "10s")];
         registry.issuer.set_behaviour(Behaviour::Down);
-        until("rechecks fail", WAIT_LIMIT, async || {
-            Ok(registry.fixture.json("cluster status").await?["warnings"][0].is_object())
-        })
-        .await?;
+        registry.until_warning("sso_rechecks_failing", Some("")).await?;
         registry.fixture.cluster.nodes[0]
             .env
             .extend(times.map(|(name, value)| (name.to_owned(), value.to_owned())));
         registry.fixture.cluster.nodes[0].kill();
         registry.issuer.set_behaviour(Behaviour::Normal);
         registry.fixture.cluster.start_all().await?;
-        until("rechecks succeed", WAIT_LIMIT, async || {
-            Ok(registry.fixture.json("cluster status").await?["warnings"][0].is_null())
-        })
-        .await?;
+        registry.until_warning("sso_rechecks_failing", None).await?;
 
         registry.issuer.people(|people| people.without_refresh_tokens = true);
         registry.session("ann").await?;

@@ -203,3 +203,45 @@ async fn outside_its_patterns_a_token_or_an_account_cannot_pull_from_a_private_u
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rule_lets_scoped_accounts_pull_shared_images_while_their_scope_is_managed() {
+    scenario("sso-shared", LIMIT, async {
+        let registry = Registry::start(3, "[auth]\nanonymous_pull = false").await?;
+        let ((alice, _), (bob, _)) = (registry.cli("alice").await?, registry.cli("bob").await?);
+        let a = run(&alice, "robot create ci --can push --repos team-a/app").await?;
+        let b = run(&bob, "robot create ci --can pull --repos team-b/**").await?;
+        let (a, b) = ((CI, &*a), ("robot+team-b+ci", &*b));
+        let base = Image::random(&[10]);
+        ensure!(base.push(&registry.admin()?, "base/os", "v1").await?.status == 201);
+        registry.pull(a, "base/os", 403).await?;
+
+        let shared = registry.policy()
+            + "  - { who: [robot+*+*], can: [pull], repos: [public/**] }\n"
+            + "  - { who: [robot+team-a+*], can: [pull], repos: [base/**] }\n";
+        let output = registry.set(&shared).await?;
+        let gain =
+            output.lines().find(|line| line.contains("gain pull access to base/**")).unwrap_or_default();
+        ensure!(gain.contains("lu (in group:team-a)") && !gain.contains("team-b"), "{output}");
+        ensure!(!registry.set(&shared).await?.contains("gain pull access"));
+        for (account, repo, status) in [(a, "base/os", 200), (b, "base/os", 403), (b, "public/base", 200)] {
+            registry.pull(account, repo, status).await?;
+        }
+        let mount = format!("/v2/{APP}/blobs/uploads/?mount={}&from=base/os", base.blobs[0].0);
+        ensure!(request(&registry.client(1, a), Method::POST, &mount, "").await?.status == 201);
+        registry.fixture.expect_output(0, &format!("access test {CI} pull base/os"), "rules[7]").await?;
+        registry.fixture.expect_output(0, "access who-can base/os", "robot+team-a+*").await?;
+
+        let bearer = with_bearer_token(&registry.client(2, a), "repository:base/os:pull").await?;
+        ensure!(bearer.manifest("base/os", "v1").await?.status == 200);
+        registry.set(&shared.replace("[manage], repos: [team-a", "[push], repos: [team-a")).await?;
+        ensure!(bearer.manifest("base/os", "v1").await?.status == 403);
+        registry.pull(a, "public/base", 403).await?;
+        registry
+            .fixture
+            .expect_output(1, &format!("access test {CI} pull base/os"), "the account's scope")
+            .await?;
+        registry.fixture.done()
+    })
+    .await;
+}
