@@ -218,6 +218,18 @@ groups:
             If the account is unused, run `trow robot delete NAME`.
           runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowrobotexpires
 
+      - alert: TrowRobotSecretExposed
+        expr: max by (namespace) (trow_robot_secrets_exposed) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "A blocked, suspended or deleted user knows a working secret of {{ $value }} robot accounts"
+          description: >-
+            Run `trow robot list` to find the accounts.
+            Replace each secret with `trow robot rotate NAME --overlap 0s`, and update its clients.
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowrobotsecretexposed
+
       - alert: TrowSsoRechecksFailing
         expr: max by (namespace) (trow_sso_rechecks_failing) > 0
         for: 30m
@@ -229,6 +241,17 @@ groups:
             Users who are disabled at the provider keep their access, and all others lose it after `auth.sso.grace`.
             Run `trow cluster status` for the cause, and check the provider and the client secret.
           runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowssorechecksfailing
+
+      - alert: TrowSsoUsersSuspended
+        expr: max by (namespace) (trow_sso_users_mass_suspended) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} single sign-on users were suspended together"
+          description: >-
+            Their sessions and personal access tokens have stopped, probably because of a mistake or an outage at the provider.
+            Run `trow audit --type sso.changed` for the cause.
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowssouserssuspended
 
       - alert: TrowKubernetesSilent
         # The metric is 0 while the API is reachable.

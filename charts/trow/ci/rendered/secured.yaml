@@ -94,6 +94,7 @@ data:
       [auth.sso]
         client_secret_file = "/sso/client-secret"
         grace = "24h"
+        max_login_age = "30d"
         max_token_ttl = "90d"
         recheck_interval = "5m"
 
@@ -686,6 +687,7 @@ spec:
             [auth.sso]
               client_secret_file = "/sso/client-secret"
               grace = "24h"
+              max_login_age = "30d"
               max_token_ttl = "90d"
               recheck_interval = "5m"
           [cache]
@@ -1066,6 +1068,7 @@ spec:
             [auth.sso]
               client_secret_file = "/sso/client-secret"
               grace = "24h"
+              max_login_age = "30d"
               max_token_ttl = "90d"
               recheck_interval = "5m"
           [cache]
