@@ -45,6 +45,8 @@ pub struct Accounts {
     pub not_in_userinfo: Vec<&'static str>,
     /// The number of refreshes that are accepted in each second. The others get 429.
     pub refreshes_per_second: Option<usize>,
+    /// The account whose refreshes get 429, with a `Retry-After` of an hour.
+    pub throttled: Option<String>,
     /// The Unix time of each accepted refresh.
     pub refreshed_at: Vec<u64>,
     /// Every refresh token that was issued.
@@ -100,7 +102,11 @@ impl Accounts {
         let (status, body) =
             result.map_or_else(|(status, code)| (status, json!({ "error": code })), |body| (200, body));
         let response = Response::builder().status(status);
-        let response = if status == 429 { response.header(RETRY_AFTER, "1") } else { response };
+        let response = if status == 429 {
+            response.header(RETRY_AFTER, if self.throttled.is_some() { 3600 } else { 1 })
+        } else {
+            response
+        };
         response.header(CONTENT_TYPE, "application/json").body(body.to_string()).expect("a valid status")
     }
 
@@ -184,6 +190,9 @@ impl Accounts {
     /// Returns the token's account. The token remains valid if the request fails for another reason.
     fn use_refresh_token(&mut self, token: &str) -> Result<String, OauthError> {
         self.refresh_error.map_or(Ok(()), Err)?;
+        if self.throttled.is_some() && self.tokens.get(token) == self.throttled.as_ref() {
+            return Err((429, "too_many_requests"));
+        }
         let second = now();
         let recent = self.refreshed_at.iter().rev().take_while(|at| **at == second).count();
         if self.refreshes_per_second.is_some_and(|limit| recent >= limit) {

@@ -8,7 +8,7 @@ use trow_api_admin::endpoints::sso::{
     BlockSsoUser, DeleteSsoUser, ExpireSsoUser, ExpireUncheckedUsers, GetLoginOptions, GetSsoUser,
     ListSsoUsers, UnblockSsoUser,
 };
-use trow_api_admin::text::truncate;
+use trow_api_admin::text::{pluralize, truncate};
 use trow_api_admin::types::sso::{
     ExpiredUsers, LoginOptions, SsoUserChange, SsoUserDetails, SsoUserList, SsoUserSummary,
 };
@@ -67,10 +67,11 @@ async fn show(r: Request<GetSsoUser>) -> Result<SsoUserDetails, AdminError> {
     let read = move || {
         let user = find(&view, &rules, &name)?.value;
         let (robots, robots_with_unknown_recipient) = known_to(&view, &names_of(&view, &user)?)?;
+        let under_all_names = SsoUser::with_account(&view, &user.sub, &user.claims)?;
         Ok(SsoUserDetails {
             user: summary(&view, &rules, &user)?,
             suspended_at: user.suspended_at.and_then(rfc3339),
-            tokens: user.tokens.iter().map(tokens::summary).collect(),
+            tokens: under_all_names.iter().flat_map(|it| &it.tokens).map(tokens::summary).collect(),
             robots,
             robots_with_unknown_recipient,
             sub: user.sub,
@@ -127,7 +128,15 @@ async fn expire_unchecked(r: Request<ExpireUncheckedUsers>) -> Result<Committed<
     let index = done.iter().map(|(_, index)| *index).max().unwrap_or(0);
     let users = Vec::from_iter(done.into_iter().filter(|(_, index)| *index > 0).map(|(name, _)| name));
     tracing::info!(users = users.len(), index, "expired unchecked single sign-on users");
-    let warnings = Vec::from_iter(propagate_access(metadata, index).await);
+    let mut warnings = Vec::from_iter(propagate_access(metadata, index).await);
+    let (view, auth) = (metadata.local(), r.auth.clone());
+    let robots = blocking(move || auth.robots_at_risk(&view)).await?.unchecked.len() as u64;
+    warnings.extend((robots > 0).then(|| {
+        format!(
+            "users who cannot be rechecked still know the secrets of {}: see `trow robot list`",
+            pluralize(robots, "robot account")
+        )
+    }));
     Ok(Committed { body: ExpiredUsers { users, warnings, log_id: index }, index })
 }
 
@@ -199,7 +208,7 @@ fn plan_change(
 }
 
 /// Returns every username under which this person has logged in, including `user.name`.
-fn names_of(view: &View, user: &SsoUser) -> Result<Vec<String>, StateError> {
+pub(super) fn names_of(view: &View, user: &SsoUser) -> Result<Vec<String>, StateError> {
     Ok(SsoUser::with_account(view, &user.sub, &user.claims)?.into_iter().map(|user| user.name).collect())
 }
 

@@ -9,6 +9,7 @@ use trow_api_oci::auth::personal_token::{self, PersonalToken};
 use trow_api_oci::auth::sso_user::{RefreshToken, SsoUser, UserState, user_id};
 use trow_api_oci::records::{self, Record as _, Stored, Update};
 use trow_api_policy::access::{Restriction, Verb, is_valid_name};
+use trow_raft_consensus::blocking;
 use trow_raft_state::View;
 use trow_raft_types::RecordAudit;
 use trow_raft_types::clock::now;
@@ -16,7 +17,7 @@ use trow_raft_types::clock::now;
 use super::blob::rfc3339;
 use super::error::AdminError;
 use super::lifetime::{self, DEFAULT_LIFETIME};
-use super::metadata::{Committed, propagate_access, read_or_stale};
+use super::metadata::{Committed, READ_TIMEOUT, propagate_access, read_or_stale};
 use super::request::Request;
 use super::router::Scope;
 use super::sso;
@@ -84,6 +85,15 @@ async fn revoke_for_user(r: Request<RevokeUserToken>) -> Result<Committed<Revoca
     let RevokeUserToken { user, token } = r.parameters()?;
     let name = valid(token)?;
     let unknown = |user: &str| format!("{user} has no token named {name}: see `trow sso show`");
+    let view = r.metadata.read(READ_TIMEOUT).await?;
+    let named = sso::find(&view, r.permissions.rules(), &user)?.value;
+    let has_token = |user: &SsoUser| user.tokens.iter().any(|token| token.name == name);
+    let mut user = named.name.clone();
+    // The token may be from before a change of the username.
+    if !has_token(&named) {
+        let others = blocking(move || SsoUser::with_account(&view, &named.sub, &named.claims)).await?;
+        user = others.into_iter().find(has_token).map_or(user, |other| other.name);
+    }
     remove(&r, &name, |view| sso::find(view, r.permissions.rules(), &user), unknown).await
 }
 

@@ -5,6 +5,7 @@
 //! - **Invariant:** only an explicit rejection by the provider suspends a user.
 
 mod client_secret;
+mod earlier;
 mod login;
 mod metrics;
 mod pass;

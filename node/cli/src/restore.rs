@@ -19,7 +19,7 @@ use trow_api_admin::endpoints::cluster::GetStatus;
 use trow_api_admin::endpoints::policy::{GetImagePolicy, SetImagePolicy};
 use trow_api_admin::text::pluralize;
 use trow_api_admin::types::backup::RestoreStatus;
-use trow_api_admin::types::finding::SSO_USERS_UNCHECKED;
+use trow_api_admin::types::finding::{ROBOT_SECRETS_UNCHECKED, SSO_USERS_UNCHECKED};
 use trow_api_admin::types::status::{ClusterStatus, MemberCondition};
 use trow_layout::{Blob, LayoutError};
 use trow_raft_types::name::STAGING_REPO;
@@ -317,7 +317,11 @@ async fn finish(client: &Client, storage: &dyn Storage, report: &Report) -> Resu
 /// Backups have no refresh tokens, so someone who has left since the backup has access again.
 async fn warn_about_unchecked_users(client: &Client) {
     let warnings = client.call(GetStatus::default()).await.ok().and_then(|status| status.warnings);
-    for warning in warnings.iter().flatten().filter(|warning| warning.kind == SSO_USERS_UNCHECKED) {
+    for warning in warnings
+        .iter()
+        .flatten()
+        .filter(|warning| [SSO_USERS_UNCHECKED, ROBOT_SECRETS_UNCHECKED].contains(&&*warning.kind))
+    {
         note(&format!("warning: {}", warning.with_action()));
     }
 }

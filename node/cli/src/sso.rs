@@ -108,7 +108,7 @@ fn report(change: &SsoUserChange, done: &str, common: &Common) -> Result<(), Fai
 fn format_expired(ExpiredUsers { users, .. }: &ExpiredUsers) -> String {
     let names: String = users.iter().map(|name| format!("\n  {}", escape(name))).collect();
     match users.len() as u64 {
-        0 => "every user with working credentials has a refresh token: nothing to expire".to_owned(),
+        0 => "every user with a working login or token has a refresh token: nothing to expire".to_owned(),
         count => format!("expired {}, who must log in again:{names}", pluralize(count, "user")),
     }
 }

@@ -11,6 +11,8 @@ pub const LOW_DISK_SPACE: &str = "low_disk_space";
 pub const LOW_INODES: &str = "low_inodes";
 /// The kind of warning for single sign-on users who have credentials, but no refresh token.
 pub const SSO_USERS_UNCHECKED: &str = "sso_users_unchecked";
+/// The kind of the warning about robot account secrets whose recipients cannot be rechecked.
+pub const ROBOT_SECRETS_UNCHECKED: &str = "robot_secrets_unchecked";
 
 open_enum! {
     /// The severity of a finding, in ascending order.

@@ -9,7 +9,7 @@ use trow_raft_types::{Recipient, clock};
 
 use super::login::Auth;
 use super::scoped_robot::ScopedRobot;
-use super::sso_user::{SsoUser, UserState, user_id};
+use super::sso_user::{RefreshToken, SsoUser, UserState, user_id};
 use crate::records::Record as _;
 
 /// A secret that has not expired.
@@ -32,6 +32,15 @@ pub enum Standing {
     Unconfirmed,
     /// The person has no access. The text completes a sentence about them.
     Gone(&'static str),
+}
+
+/// The names of the accounts with a valid secret that a former user may know.
+#[derive(Default)]
+pub struct RobotsAtRisk {
+    /// The recipient is blocked, suspended or no longer a user.
+    pub exposed: BTreeSet<String>,
+    /// The recipient is a single sign-on user without a refresh token.
+    pub unchecked: BTreeSet<String>,
 }
 
 /// Returns the valid secrets of all robot accounts. Blocks.
@@ -104,23 +113,27 @@ impl Auth {
         })
     }
 
-    /// Returns the accounts with a valid secret whose recipient is blocked, suspended or no longer a user. Blocks.
+    /// Returns the accounts with a valid secret whose recipient has left, or could leave unnoticed. Blocks.
     ///
     /// # Errors
     /// Fails if the metadata store cannot be read.
-    pub fn exposed_robots(&self, view: &View) -> Result<BTreeSet<String>, StateError> {
+    pub fn robots_at_risk(&self, view: &View) -> Result<RobotsAtRisk, StateError> {
         let (rules, mut by_recipient) = (self.parts().rules.get()?, HashMap::<_, Vec<_>>::new());
         for ValidSecret { account, recipient, .. } in valid_secrets(view, clock::now())? {
             recipient
                 .into_iter()
                 .for_each(|recipient| by_recipient.entry(recipient).or_default().push(account.clone()));
         }
-        let mut exposed = BTreeSet::new();
+        let mut found = RobotsAtRisk::default();
         for (recipient, accounts) in by_recipient {
             if let Standing::Gone(_) = self.standing(view, &rules, &recipient)? {
-                exposed.extend(accounts);
+                found.exposed.extend(accounts);
+            } else if recipient.sub.is_some()
+                && view.record(RefreshToken::KIND, &user_id(&recipient.name))?.is_none()
+            {
+                found.unchecked.extend(accounts);
             }
         }
-        Ok(exposed)
+        Ok(found)
     }
 }

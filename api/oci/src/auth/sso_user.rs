@@ -2,7 +2,7 @@
 //!
 //! Sessions and tokens only name a user, so every request depends on the record, and no request on the provider.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -65,8 +65,8 @@ pub struct RefreshToken {
     pub sealed: String,
     /// The `scope` parameter to send with it.
     pub scope: Option<String>,
-    /// The encrypted token of an earlier login, until the provider has said whether it was revoked.
-    pub earlier: Option<String>,
+    /// The top-level claims that userinfo had at the login.
+    pub in_userinfo: BTreeSet<String>,
     /// The fields of later versions.
     #[serde(flatten)]
     pub unknown: UnknownFields,

@@ -137,3 +137,23 @@ async fn whoever_manages_a_part_of_an_account_can_delete_it_but_cannot_get_its_s
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_logins_and_tokens_under_an_earlier_username_are_found_too() {
+    scenario("sso-earlier-name", LIMIT, async {
+        let registry = Registry::start_with(1, "", "recheck_interval = '1h'").await?;
+        let (ann, earlier) = registry.cli("ann").await?;
+        let pat = run(&ann, "token create laptop").await?;
+        registry
+            .issuer
+            .people(|people| people.accounts.get_mut("ann").map(|it| it["email"] = "new@example.com".into()));
+        run(&registry.cli("ann").await?.0, "logout --revoke").await?;
+        registry.pull(("x", &earlier), APP, 401).await?;
+        registry.pull(("x", &pat), APP, 200).await?;
+        registry.fixture.expect_output(0, "sso show new@example.com", "laptop").await?;
+        registry.fixture.expect_exit(0, "token revoke laptop --user new@example.com").await?;
+        registry.pull(("x", &pat), APP, 401).await?;
+        registry.fixture.done()
+    })
+    .await;
+}

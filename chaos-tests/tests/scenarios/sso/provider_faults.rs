@@ -134,3 +134,38 @@ async fn an_omitted_username_is_reported_and_changing_its_claim_causes_a_warning
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_retry_after_for_one_user_does_not_stop_the_rechecks_of_others() {
+    scenario("sso-throttled-user", LIMIT, async {
+        let registry = Registry::start(1, "").await?;
+        log_in(&registry, 3).await?;
+        registry.issuer.people(|people| people.throttled = Some("u0".to_owned()));
+        registry.until_warning("sso_rechecks_failing", Some("429")).await?;
+        registry.issuer.people(|people| people.accounts.remove("u2"));
+        until("the leaver is suspended", WAIT_LIMIT, async || Ok(registry.state("u2").await? == "suspended"))
+            .await?;
+        ensure!(registry.warning("sso_rechecks_failing").await?.is_some_and(|it| it.contains("of 1 single")));
+        registry.fixture.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn logins_during_slow_rechecks_use_no_refresh_token_twice() {
+    scenario("sso-concurrent-logins", LIMIT, async {
+        let registry = Registry::start(3, "").await?;
+        let (_, login) = registry.cli("ann").await?;
+        registry.issuer.set_behaviour(Behaviour::Delayed(Duration::from_secs(1)));
+        for _ in 0..4 {
+            registry.session("ann").await?;
+        }
+        // The browser gives up after the provider has issued the tokens.
+        let _ = tokio::time::timeout(Duration::from_millis(3500), registry.session("ann")).await;
+        registry.until_rechecks(4).await?;
+        registry.pull(("x", &login), APP, 200).await?;
+        ensure!(registry.issuer.people(|people| people.reuses) == 0);
+        registry.fixture.done()
+    })
+    .await;
+}

@@ -69,7 +69,10 @@ async fn a_restore_warns_about_users_who_cannot_be_rechecked_until_they_are_expi
         let (mut registry, mut new) =
             tokio::try_join!(Registry::start(1, ""), TestCluster::start(Plan::of(1)))?;
         let pat = run(&registry.cli("ann").await?.0, "token create laptop").await?;
-        ensure!(registry.warning("sso_users_unchecked").await?.is_none());
+        run(&registry.cli("bob").await?.0, "robot create ci --can pull --repos team-b/**").await?;
+        for kind in ["sso_users_unchecked", "robot_secrets_unchecked"] {
+            ensure!(registry.warning(kind).await?.is_none());
+        }
         let backups = registry.dir.path().join("backups");
         registry.fixture.expect_exit(0, &format!("backup {}", backups.display())).await?;
 
@@ -84,6 +87,8 @@ async fn a_restore_warns_about_users_who_cannot_be_rechecked_until_they_are_expi
         registry.fixture.expect_output(0, "sso expire --unchecked", "corp:ann@example.com").await?;
         registry.pull(("x", &pat), APP, 401).await?;
         ensure!(registry.warning("sso_users_unchecked").await?.is_none());
+        registry.fixture.expect_exit(0, "sso expire bob@example.com").await?;
+        registry.until_warning("robot_secrets_unchecked", Some("robot+team-b+ci")).await?;
         registry.fixture.done()
     })
     .await;

@@ -6,19 +6,20 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use trow_api_admin::audit::record::kind;
 use trow_api_oci::audit::{RequestEvent, RequestKind};
-use trow_api_oci::auth::sso_user::{Claims, RefreshToken, SsoUser, provider_id, user_id};
+use trow_api_oci::auth::sso_user::{Claims, RefreshToken, SsoUser, UserState, provider_id, user_id};
 use trow_api_oci::auth::{Client, LoginAttempt, pkce_challenge};
 use trow_api_oci::records::{self, Record as _, Stored, Update, UpdateError};
 use trow_api_policy::access::{AccessRules, LoginSettings, OidcProvider};
 use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
+use trow_raft_types::command::CREDENTIALS_LEVEL;
 use trow_raft_types::{RecordAudit, Rejection, clock};
 
+use super::earlier::EarlierTokens;
 use super::profile::Profile;
 use super::provider::REQUEST_TIMEOUT;
-use super::refresh::EarlierLogin;
 use super::response::ProviderError;
-use super::{READ_TIMEOUT, Sso, millis};
+use super::{Sso, millis};
 use crate::oidc::fetch::sanitize;
 
 /// How long a login waits for every reachable member to apply it.
@@ -73,12 +74,6 @@ impl From<StateError> for LoginError {
     fn from(error: StateError) -> LoginError {
         UpdateError::from(error).into()
     }
-}
-
-/// What a login found out about the user's earlier logins, from the refresh token at `revision`.
-struct EarlierLogins {
-    revision: u64,
-    state: EarlierLogin,
 }
 
 fn login_provider(rules: &AccessRules) -> Result<(&OidcProvider, &LoginSettings), LoginError> {
@@ -173,12 +168,24 @@ impl Sso {
         );
         let (id, provider_id) = (user_id(name), provider_id(provider));
         self.reject_renamed_blocked_user(&id, &provider_id, &profile).await?;
-        let earlier = self.check_earlier_logins(&id, provider, &profile).await?;
-        let sealed = tokens.refresh_token.as_deref().and_then(|token| self.seal(token));
-        let token = sealed.map(|sealed| (sealed, login.scopes.join(" ")));
-        let plan =
-            |view: &View| self.plan(view, &rules, (name, &provider_id), &profile, (token.clone(), &earlier));
+        let token =
+            tokens.refresh_token.as_deref().and_then(|token| self.seal(token)).map(|sealed| RefreshToken {
+                sealed,
+                // A refresh must not ask for more than was granted (RFC 6749, section 6).
+                scope: Some(tokens.granted(&login.scopes)),
+                in_userinfo: profile.in_userinfo.clone(),
+                ..RefreshToken::default()
+            });
+        let plan = |view: &View| self.plan(view, &rules, (name, &provider_id), &profile, token.as_ref());
         let (user, index) = records::update(self.metadata(), name, plan).await?;
+        self.wait_for_earlier_logins(&id).await;
+        // If an earlier login was revoked, the user has a new fingerprint.
+        let latest = SsoUser::get(&self.metadata().local(), &id)?.filter(|it| {
+            it.revision > index
+                && it.value.state(&rules, clock::now()) == UserState::Active
+                && it.value.sub == user.sub
+        });
+        let (user, index) = latest.map_or((user, index), |it| (it.value, it.revision));
         self.metadata().wait_applied_everywhere(index, PROPAGATION_TIMEOUT).await;
         Ok(user)
     }
@@ -202,44 +209,13 @@ impl Sso {
         }
     }
 
-    /// Redeems the refresh token that this login replaces. Otherwise, a login before the next recheck would hide that
-    /// the provider has revoked the user's earlier sessions.
-    async fn check_earlier_logins(
-        &self,
-        id: &str,
-        provider: &OidcProvider,
-        profile: &Profile,
-    ) -> Result<EarlierLogins, LoginError> {
-        let view = self.metadata().read(READ_TIMEOUT).await.map_err(UpdateError::from)?;
-        let (user, token) = (SsoUser::get(&view, id)?, RefreshToken::get(&view, id)?);
-        drop(view);
-        let is_same = |user: &SsoUser| user.provider == provider_id(provider) && user.sub == profile.sub;
-        let mut found = EarlierLogins {
-            revision: token.as_ref().map_or(0, |it| it.revision),
-            state: EarlierLogin::Valid,
-        };
-        let token = token
-            .filter(|_| user.is_some_and(|user| is_same(&user.value) && user.value.suspended_at.is_none()));
-        let Some(RefreshToken { earlier, sealed, .. }) = token.map(|token| token.value) else {
-            return Ok(found);
-        };
-        for sealed in earlier.into_iter().chain([sealed]) {
-            found.state = match (found.state, self.check_earlier_login(provider, &sealed).await) {
-                (_, EarlierLogin::Revoked) => EarlierLogin::Revoked,
-                (EarlierLogin::Valid, state) | (state, _) => state,
-            };
-        }
-        Ok(found)
-    }
-
-    /// `token` is the encrypted refresh token with its scopes.
     fn plan(
         &self,
         view: &View,
         rules: &Arc<AccessRules>,
         (name, provider): (&str, &str),
         profile: &Profile,
-        (token, earlier): (Option<(String, String)>, &EarlierLogins),
+        token: Option<&RefreshToken>,
     ) -> Result<Update<SsoUser>, LoginError> {
         let (id, now) = (user_id(name), clock::now());
         let Stored { revision, value: old } = SsoUser::get(view, &id)?.unwrap_or_default();
@@ -265,7 +241,7 @@ impl Sso {
             session_until: session_until.max(old.session_until),
             valid_until: valid_until.min(self.0.settings.login_limit(now)),
             suspended_at: None,
-            ..if is_new { SsoUser { fingerprint: rand::random(), ..SsoUser::default() } } else { old.clone() }
+            ..if is_new { SsoUser::default() } else { old.clone() }
         };
         if is_new && !user.permissions(rules).is_authenticated() {
             let why = format!(
@@ -273,27 +249,24 @@ impl Sso {
             );
             return Err(LoginError::Claims(why, user.claims));
         }
-        let Stored { revision: base, value: stored } = RefreshToken::get(view, &id)?.unwrap_or_default();
-        // If a recheck has rotated the token in the meantime, the provider had not revoked it.
-        let (is_revoked, earlier) = match &earlier.state {
-            _ if base != earlier.revision => (false, stored.earlier.clone()),
-            EarlierLogin::Valid => (false, None),
-            EarlierLogin::Revoked => (true, None),
-            EarlierLogin::Unknown(sealed) => (false, Some(sealed.clone())),
-        };
-        // Only the refresh token that was rejected can show that a suspension was no revocation.
-        if is_revoked || old.suspended_at.is_some() {
-            user.end_logins();
-        }
-        let refresh = match token {
-            Some((sealed, scope)) => {
-                RefreshToken { sealed, scope: Some(scope), earlier, ..stored }.put(&id, base)
-            }
+        let replaced = RefreshToken::get(view, &id)?;
+        let mut changes = vec![match token {
+            Some(token) => token.put(&id, replaced.as_ref().map_or(0, |it| it.revision)),
             None => RefreshToken::remove(view, &id)?,
-        };
-        let audit = audit_change(rules, (!is_new).then_some(&old), &user)
-            .or_else(|| is_revoked.then(|| audit_revoked_login(&user)));
-        Ok(Update { changes: vec![user.put(&id, revision), refresh], audit, result: user })
+        }];
+        // Only the refresh token that was rejected can show that a suspension was no revocation.
+        if is_new || old.suspended_at.is_some() {
+            user.end_logins();
+            if view.record(EarlierTokens::KIND, &id)?.is_some() {
+                changes.push(EarlierTokens::remove(view, &id)?);
+            }
+        } else if let Some(replaced) =
+            replaced.filter(|_| view.level().is_ok_and(|it| it >= CREDENTIALS_LEVEL))
+        {
+            changes.push(EarlierTokens::add(view, &id, replaced.value.sealed)?);
+        }
+        changes.push(user.put(&id, revision));
+        Ok(Update { changes, audit: audit_change(rules, (!is_new).then_some(&old), &user), result: user })
     }
 }
 
@@ -312,11 +285,6 @@ pub(super) fn audit_change(
     };
     let groups = if now.is_empty() { "none".to_owned() } else { now.join(", ") };
     Some(RecordAudit::new(kind::SSO, &new.name, action).with_reason(format!("groups: {groups}")))
-}
-
-pub(super) fn audit_revoked_login(user: &SsoUser) -> RecordAudit {
-    RecordAudit::new(kind::SSO, &user.name, "logins-ended")
-        .with_reason("the provider has revoked an earlier login")
 }
 
 /// Returns the attempt that a callback belongs to, and its authorization code.

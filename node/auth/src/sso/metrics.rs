@@ -42,11 +42,11 @@ impl Metrics {
 
 impl Collector for Sso {
     fn encode(&self, mut out: DescriptorEncoder) -> fmt::Result {
-        if let Ok(exposed) = self.0.auth.exposed_robots(&self.metadata().local()) {
+        if let Ok(robots) = self.0.auth.robots_at_risk(&self.metadata().local()) {
             let help =
                 "Robot accounts with a working secret that a blocked, suspended or deleted user received";
             out.encode_descriptor("trow_robot_secrets_exposed", help, None, MetricType::Gauge)?
-                .encode_gauge(&(exposed.len() as i64))?;
+                .encode_gauge(&(robots.exposed.len() as i64))?;
         }
         if !self.0.auth.parts().rules.get().is_ok_and(|rules| rules.login_provider().is_some()) {
             return Ok(());

@@ -28,10 +28,16 @@ const START_DELAY: Duration = Duration::from_secs(20);
 const SPACING_MAX: Duration = Duration::from_secs(1);
 /// The maximum pause after a 429 without `Retry-After`.
 const THROTTLE_PAUSE: Duration = Duration::from_secs(10);
+/// The limits of the longest pause of all rechecks. A longer `Retry-After` applies only to the user who got it.
+const PAUSE_LIMITS: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(60));
 /// How often one pass tries a user for whom the provider returns 429.
 const ATTEMPTS_MAX: u32 = 3;
 /// How often a long pass stores failures and suspensions.
 const STATUS_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The cause for a user whom a pass has not reached within the interval.
+pub(super) const OVERDUE: &str =
+    "the provider responds too slowly or limits its rate, so rechecks are overdue";
 
 /// What a leader remembers between passes.
 struct History {
@@ -39,6 +45,8 @@ struct History {
     results: HashMap<String, u64>,
     /// The cause for each user whose last recheck failed.
     failures: HashMap<String, String>,
+    /// The end of each long `Retry-After`.
+    deferred: HashMap<String, Instant>,
     /// The earliest start of the next recheck.
     next_start: Instant,
 }
@@ -61,7 +69,12 @@ impl Sso {
         // Passes start at a fixed rate, so that their duration does not add to the interval.
         let repeat = || async {
             let mut next = Instant::now() + interval.min(START_DELAY);
-            let mut history = History { results: HashMap::new(), failures: HashMap::new(), next_start: next };
+            let mut history = History {
+                results: HashMap::new(),
+                failures: HashMap::new(),
+                deferred: HashMap::new(),
+                next_start: next,
+            };
             loop {
                 sleep_until(next).await;
                 next = Instant::now() + interval;
@@ -75,7 +88,8 @@ impl Sso {
                 }
             }
         };
-        self.metadata().while_leader(repeat).await;
+        let check = || self.check_earlier_logins();
+        tokio::join!(self.metadata().while_leader(repeat), self.metadata().while_leader(check));
     }
 
     async fn pass(&self, history: &mut History) -> Result<(), UpdateError> {
@@ -93,6 +107,8 @@ impl Sso {
         let ids: HashSet<&String> = due.iter().map(|(id, _)| id).collect();
         history.results.retain(|id, _| ids.contains(id));
         history.failures.retain(|id, _| ids.contains(id));
+        history.deferred.retain(|_, until| Instant::now() < *until);
+        due.retain(|(id, _)| !history.deferred.contains_key(id));
         due.sort_by_key(|(id, confirmed)| {
             history.results.get(id).map_or(*confirmed, |at| *at.max(confirmed))
         });
@@ -108,6 +124,7 @@ impl Sso {
         let (interval, began) = (self.0.settings.recheck_interval, Instant::now());
         // Half of the interval is left for retries.
         let spacing = (interval / 2 / (queue.len().max(1) as u32)).min(SPACING_MAX);
+        let pause_max = (interval / 4).clamp(PAUSE_LIMITS.0, PAUSE_LIMITS.1);
         let (mut running, mut next_status) = (FuturesUnordered::new(), began + STATUS_INTERVAL);
         let (mut has_rejection, mut failure) = (false, None);
         while !(queue.is_empty() && running.is_empty()) {
@@ -121,8 +138,12 @@ impl Sso {
                 Some((result, id, attempt)) = running.next() => match result {
                     Ok(Some(Outcome::Throttled(cause, wait))) => {
                         let wait = wait.unwrap_or((interval / 4).min(THROTTLE_PAUSE));
-                        history.next_start = history.next_start.max(Instant::now() + wait);
-                        queue.extend((attempt < ATTEMPTS_MAX).then(|| (id.clone(), attempt + 1)));
+                        history.next_start = history.next_start.max(Instant::now() + wait.min(pause_max));
+                        if wait > pause_max {
+                            history.deferred.insert(id.clone(), Instant::now() + wait);
+                        } else if attempt < ATTEMPTS_MAX {
+                            queue.push_back((id.clone(), attempt + 1));
+                        }
                         history.failures.insert(id, cause);
                     }
                     Ok(Some(Outcome::Outage(cause) | Outcome::Incomplete(_, cause))) => {
@@ -136,6 +157,10 @@ impl Sso {
                     Err(error) => failure = Some(error),
                 },
                 () = sleep_until(next_status) => {
+                    // The users whom a slow pass has not reached in time have no result either.
+                    for (id, _) in queue.iter().filter(|_| began.elapsed() > interval) {
+                        history.failures.entry(id.clone()).or_insert_with(|| OVERDUE.to_owned());
+                    }
                     if std::mem::take(&mut has_rejection) || !history.failures.is_empty() {
                         failure = self.store_status(&history.failures, began.elapsed()).await.err().or(failure);
                     }

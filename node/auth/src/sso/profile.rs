@@ -40,6 +40,8 @@ const TOKEN_CLAIMS: [&str; 17] = [
 pub(super) struct Profile {
     pub sub: String,
     pub claims: Claims,
+    /// The top-level claims for which userinfo has a value.
+    pub in_userinfo: BTreeSet<String>,
     /// The top-level claims in the response, including those without a value.
     sent: BTreeSet<String>,
 }
@@ -69,10 +71,16 @@ impl Sso {
         if claims.get("azp").is_some_and(|party| *party != provider.audience) {
             return Err(invalid("it was issued to another client (azp)"));
         }
+        let mut in_userinfo = BTreeSet::new();
         if login.userinfo || tokens.id_token.is_none() {
-            add_userinfo(&mut claims, self.0.connector.userinfo(provider, tokens).await?)?;
+            let userinfo = self.0.connector.userinfo(provider, tokens).await?;
+            in_userinfo.extend(userinfo.keys().cloned());
+            add_userinfo(&mut claims, userinfo)?;
         }
-        Profile::new(&claims).ok_or_else(|| invalid("the sub claim must be a string of 1 to 255 bytes"))
+        let profile = Profile::new(&claims)
+            .ok_or_else(|| invalid("the sub claim must be a string of 1 to 255 bytes"))?;
+        in_userinfo.retain(|name| profile.claims.keys().any(|claim| is_part_of(claim, name)));
+        Ok(Profile { in_userinfo, ..profile })
     }
 }
 
@@ -95,6 +103,11 @@ fn add_userinfo(
     Ok(())
 }
 
+/// Returns whether `claim` is the top-level claim `name`, or is nested in it.
+pub(super) fn is_part_of(claim: &str, name: &str) -> bool {
+    claim.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+}
+
 pub(super) fn too_many_claims() -> String {
     format!(
         "the claims exceed {} KiB. An administrator can make the provider send fewer groups",
@@ -112,15 +125,13 @@ impl Profile {
             claims.entry(name).or_default().push(value);
         }
         claims.values_mut().for_each(|values| values.sort());
-        Some(Profile { sub, claims, sent: all.keys().cloned().collect() })
+        Some(Profile { sub, claims, in_userinfo: BTreeSet::new(), sent: all.keys().cloned().collect() })
     }
 
     /// Returns whether the response says nothing about this claim, which may be a nested one.
     pub fn omits(&self, claim: &str) -> bool {
-        let covers = |name: &String| {
-            claim.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-        };
-        !self.sent.iter().any(covers) || claim == "email" && !self.sent.contains("email_verified")
+        !self.sent.iter().any(|name| is_part_of(claim, name))
+            || claim == "email" && !self.sent.contains("email_verified")
     }
 
     /// Returns the user's full name, or the reason why the `username` claim cannot be one.

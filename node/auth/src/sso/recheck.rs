@@ -16,20 +16,23 @@ use trow_raft_state::View;
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{RecordAudit, clock};
 
-use super::login::{audit_change, audit_revoked_login};
+use super::earlier::EarlierTokens;
+use super::login::audit_change;
 use super::provider::{REQUEST_TIMEOUT, late};
-use super::refresh::{EarlierLogin, Outcome, Redeemed};
+use super::refresh::{Outcome, Redeemed};
 use super::{READ_TIMEOUT, Settings, Sso, millis};
 
 /// How often a result is proposed, and the pause in between. This outlasts an election.
 const COMMIT_ATTEMPTS: usize = 5;
 const COMMIT_PAUSE: Duration = Duration::from_secs(1);
+/// How long a recheck waits for the check of an earlier login.
+const RESERVATION_WAIT: Duration = Duration::from_secs(2);
 
 /// Marks a user's refresh token as in use, until it is dropped.
-struct Reservation(Sso, String);
+pub(super) struct Reservation(pub Sso, pub String);
 
 impl Reservation {
-    fn new(sso: &Sso, id: &str) -> Option<Reservation> {
+    pub fn new(sso: &Sso, id: &str) -> Option<Reservation> {
         let is_free = sso.0.rechecking.send_if_modified(|ids| ids.insert(id.to_owned()));
         is_free.then(|| Reservation(sso.clone(), id.to_owned()))
     }
@@ -58,6 +61,8 @@ impl Sso {
     pub(super) async fn recheck(&self, id: &str) -> Result<Option<Outcome>, UpdateError> {
         let outage = |why| Ok(Some(Outcome::Outage(why)));
         let no_response = || outage(late("the provider", REQUEST_TIMEOUT));
+        let mut in_use = self.0.rechecking.subscribe();
+        let _ = timeout(RESERVATION_WAIT, in_use.wait_for(|ids| !ids.contains(id))).await.map(drop);
         let Some(reservation) = Reservation::new(self, id) else { return no_response() };
         // This follows the reservation, so that `finish_rechecks` cannot miss a recheck.
         if self.0.stopping.is_cancelled() {
@@ -92,12 +97,8 @@ impl Sso {
         let Some(secret) = self.open(&token.value.sealed) else {
             return self.discard(id, token.revision).await.map(|()| None);
         };
-        let earlier = match &token.value.earlier {
-            Some(sealed) => self.check_earlier_login(provider.0, sealed).await,
-            None => EarlierLogin::Valid,
-        };
-        let Redeemed { outcome, successor, scope } =
-            self.redeem_refresh_token((&rules, provider), &user, (&secret, token.value.scope.clone())).await;
+        let Redeemed { outcome, is_spent, successor, scope } =
+            self.redeem_refresh_token((&rules, provider), &user, (&secret, &token.value)).await;
         drop(waiting);
         self.0.metrics.count_recheck(match outcome {
             Outcome::Confirmed(_) => "ok",
@@ -108,19 +109,31 @@ impl Sso {
         let new = RefreshToken {
             sealed: successor.unwrap_or_else(|| token.value.sealed.clone()),
             scope,
-            earlier: token.value.earlier.clone().filter(|_| matches!(earlier, EarlierLogin::Unknown(_))),
-            ..token.value
+            ..token.value.clone()
         };
-        let plan =
-            |view: &View| self.plan_result(view, &rules, (id, token.revision), (&outcome, &earlier), &new);
-        for attempts_left in (0..COMMIT_ATTEMPTS).rev() {
-            match records::update(self.metadata(), SYSTEM, plan).await {
-                Ok(_) => break,
-                Err(error) if attempts_left == 0 => return Err(error),
-                Err(_) => sleep(COMMIT_PAUSE).await,
+        let plan = |view: &View| {
+            let mut update = self.plan_result(view, &rules, (id, token.revision), &outcome, &new)?;
+            // If a login has replaced the token in the meantime, redeeming it again would look like a revocation.
+            if is_spent {
+                update.changes.extend(EarlierTokens::settle(view, id, &token.value.sealed)?);
             }
+            Ok(update)
+        };
+        self.commit(plan).await.map(|()| Some(outcome))
+    }
+
+    /// Stores the result of a redemption, which cannot be repeated.
+    pub(super) async fn commit(
+        &self,
+        plan: impl Fn(&View) -> Result<Update<()>, UpdateError> + Send + Sync,
+    ) -> Result<(), UpdateError> {
+        for _ in 1..COMMIT_ATTEMPTS {
+            if records::update(self.metadata(), SYSTEM, &plan).await.is_ok() {
+                return Ok(());
+            }
+            sleep(COMMIT_PAUSE).await;
         }
-        Ok(Some(outcome))
+        records::update(self.metadata(), SYSTEM, &plan).await.map(drop)
     }
 
     /// Deletes a refresh token that cannot be decrypted, so that the user is no longer reported as rechecked.
@@ -139,7 +152,7 @@ impl Sso {
         view: &View,
         rules: &Arc<AccessRules>,
         (id, revision): (&str, u64),
-        (outcome, earlier): (&Outcome, &EarlierLogin),
+        outcome: &Outcome,
         new_token: &RefreshToken,
     ) -> Result<Update<()>, UpdateError> {
         let mut update = Update { changes: Vec::new(), audit: None, result: () };
@@ -147,17 +160,13 @@ impl Sso {
         let token = RefreshToken::get(view, id)?.filter(|token| token.revision == revision);
         let Some((token, user)) = token.zip(SsoUser::get(view, id)?) else { return Ok(update) };
         update.changes.extend((*new_token != token.value).then(|| new_token.put(id, revision)));
-        let mut new = changed_user(&user.value, outcome, clock::now(), &self.0.settings);
+        let new = changed_user(&user.value, outcome, clock::now(), &self.0.settings);
         update.audit = new.as_ref().and_then(|new| match outcome {
             Outcome::Rejected(why) => {
                 Some(RecordAudit::new(kind::SSO, &new.name, "suspended").with_reason(why))
             }
             _ => audit_change(rules, Some(&user.value), new),
         });
-        if *earlier == EarlierLogin::Revoked {
-            new.get_or_insert_with(|| user.value.clone()).end_logins();
-            update.audit.get_or_insert_with(|| audit_revoked_login(&user.value));
-        }
         update.changes.extend(new.map(|new| new.put(id, user.revision)));
         Ok(update)
     }

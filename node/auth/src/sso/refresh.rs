@@ -1,13 +1,13 @@
 //! Redeems a refresh token, and derives from the response what the provider thinks of the user.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use trow_api_oci::auth::sso_user::{Claims, SsoUser};
+use trow_api_oci::auth::sso_user::{Claims, RefreshToken, SsoUser};
 use trow_api_policy::access::{AccessRules, LoginSettings, OidcProvider};
 
 use super::Sso;
-use super::profile::Profile;
-use super::provider::REQUEST_TIMEOUT;
+use super::profile::{Profile, is_part_of};
 use super::response::{ProviderError, Tokens};
 
 /// How long a late response is still accepted. Proxies commonly give up after the same time.
@@ -28,20 +28,12 @@ pub(super) enum Outcome {
 /// The result of redeeming a refresh token.
 pub(super) struct Redeemed {
     pub outcome: Outcome,
+    /// Whether the provider accepted the token, which may then no longer work.
+    pub is_spent: bool,
     /// The refresh token that replaces the redeemed one. Must not be logged.
     pub successor: Option<String>,
     /// The `scope` to send next time.
     pub scope: Option<String>,
-}
-
-/// The state of the refresh token from a user's earlier login.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum EarlierLogin {
-    /// The provider has not revoked it, as far as Trow can tell.
-    Valid,
-    Revoked,
-    /// The provider gave no result for this encrypted token.
-    Unknown(String),
 }
 
 impl From<ProviderError> for Outcome {
@@ -55,62 +47,56 @@ impl From<ProviderError> for Outcome {
 }
 
 impl Sso {
-    /// Redeems a user's refresh token. `scope` has the scopes of the login, without which some providers return no
-    /// ID token.
+    /// Redeems a user's refresh token, which is `stored` after decryption. Some providers return no ID token without
+    /// the scopes of the login.
     pub(super) async fn redeem_refresh_token(
         &self,
         (rules, provider): (&AccessRules, (&OidcProvider, &LoginSettings)),
         user: &SsoUser,
-        (token, mut scope): (&str, Option<String>),
+        (token, stored): (&str, &RefreshToken),
     ) -> Redeemed {
-        let mut result = self.refresh(provider.0, token, scope.as_deref(), LATE_RESPONSE_TIMEOUT).await;
+        let mut scope = stored.scope.clone();
+        let mut result = self.refresh(provider.0, token, scope.as_deref()).await;
         // The provider may have granted fewer scopes, or may not accept the parameter.
-        if scope.is_some()
-            && matches!(&result, Err(ProviderError::Grant { code, .. }) if code != "invalid_grant")
-        {
-            result = self.refresh(provider.0, token, None, LATE_RESPONSE_TIMEOUT).await;
-            scope = scope.filter(|_| result.is_err());
+        let is_retried = scope.is_some()
+            && matches!(&result, Err(ProviderError::Grant { code, .. }) if code != "invalid_grant");
+        if is_retried {
+            result = self.refresh(provider.0, token, None).await;
         }
         let tokens = match result {
             Ok(tokens) => tokens,
-            Err(error) => return Redeemed { outcome: error.into(), successor: None, scope },
+            Err(error) => return Redeemed { outcome: error.into(), is_spent: false, successor: None, scope },
         };
         let outcome = match self.profile(provider, &tokens, None).await {
-            Ok(profile) => evaluate((rules, provider), user, profile, tokens.id_token.is_some()),
+            Ok(profile) => {
+                evaluate((rules, provider), (user, &stored.in_userinfo), profile, tokens.id_token.is_some())
+            }
             Err(error) => error.into(),
         };
-        Redeemed { outcome, successor: tokens.refresh_token, scope }
+        // The error may have been transient, so the scopes are dropped only if they make no difference.
+        scope.take_if(|_| {
+            is_retried && matches!(&outcome, Outcome::Confirmed(claims) if *claims == user.claims)
+        });
+        Redeemed { outcome, is_spent: true, successor: tokens.refresh_token, scope }
     }
 
-    /// Redeems the encrypted refresh token of a login that a later one has replaced, to learn whether it was revoked.
-    pub(super) async fn check_earlier_login(&self, provider: &OidcProvider, sealed: &str) -> EarlierLogin {
-        let Some(token) = self.open(sealed) else { return EarlierLogin::Revoked };
-        match self.refresh(provider, &token, None, REQUEST_TIMEOUT).await {
-            Ok(_) | Err(ProviderError::User(_)) => EarlierLogin::Valid,
-            // Dex replaces a user's refresh token at every login, and then rejects the old one like this.
-            Err(ProviderError::Grant { code, .. }) if code == "invalid_request" => EarlierLogin::Valid,
-            Err(ProviderError::Grant { .. }) => EarlierLogin::Revoked,
-            Err(_) => EarlierLogin::Unknown(sealed.to_owned()),
-        }
-    }
-
-    async fn refresh(
+    pub(super) async fn refresh(
         &self,
         provider: &OidcProvider,
         token: &str,
         scope: Option<&str>,
-        limit: Duration,
     ) -> Result<Tokens, ProviderError> {
         let mut grant = vec![("grant_type", "refresh_token"), ("refresh_token", token)];
         grant.extend(scope.map(|scope| ("scope", scope)));
-        self.0.connector.redeem(provider, &grant, limit).await
+        self.0.connector.redeem(provider, &grant, LATE_RESPONSE_TIMEOUT).await
     }
 }
 
-/// Compares the profile from a refresh with the user's record.
+/// Compares the profile from a refresh with the user's record. `in_userinfo` has the claims that userinfo had at the
+/// login.
 fn evaluate(
     (rules, provider): (&AccessRules, (&OidcProvider, &LoginSettings)),
-    user: &SsoUser,
+    (user, in_userinfo): (&SsoUser, &BTreeSet<String>),
     profile: Profile,
     has_id_token: bool,
 ) -> Outcome {
@@ -127,11 +113,15 @@ fn evaluate(
         Err(why) => return Outcome::Rejected(why),
         Ok(_) => {}
     }
-    // Providers omit `groups` for a user without any. That is proof only if the stored claims are from the same
-    // source, and only an ID token has `iss`.
-    let lacks_source = !has_id_token && user.claims.contains_key("iss");
+    // Providers omit `groups` for a user without any. That is proof only if the stored claim is from the same source,
+    // and only an ID token has `iss`.
+    let lacks_source = |claim: &str| {
+        !has_id_token
+            && user.claims.contains_key("iss")
+            && !in_userinfo.iter().any(|name| is_part_of(claim, name))
+    };
     let identity = user.identity(rules);
-    let matched = identity.claims.iter().map(|(name, _)| name).filter(|_| lacks_source);
+    let matched = identity.claims.iter().map(|(name, _)| name).filter(|name| lacks_source(name));
     let Some(missing) = [username].into_iter().chain(matched).find(|name| profile.omits(name)) else {
         return Outcome::Confirmed(profile.claims);
     };
@@ -140,7 +130,7 @@ fn evaluate(
         false => format!("a refresh returns no ID token, and userinfo has no `{missing}` claim"),
     };
     let mut claims = user.claims.clone();
-    claims.retain(|name, _| profile.omits(name));
+    claims.retain(|name, _| profile.omits(name) && (name == username || lacks_source(name)));
     claims.extend(profile.claims);
     Outcome::Incomplete(claims, why)
 }
@@ -169,7 +159,7 @@ rules: [{ who: [{ issuer: corp, claims: { realm.roles: a } }], can: [pull], repo
         let roles = |claims: Claims| claims.get("realm.roles").cloned().unwrap_or_default().join(" ");
         match evaluate(
             (&rules, rules.login_provider().unwrap()),
-            &user,
+            (&user, &BTreeSet::from_iter(stored["userinfo"].as_str().map(str::to_owned))),
             profile(refreshed),
             refreshed["iss"].is_string(),
         ) {
@@ -184,13 +174,16 @@ rules: [{ who: [{ issuer: corp, claims: { realm.roles: a } }], can: [pull], repo
     fn an_omitted_claim_neither_suspends_nor_confirms_and_a_changed_one_applies() {
         let from_userinfo = json!({ "sub": "1", "name": "ann", "realm": { "roles": ["a"] } });
         let from_token = json!({ "iss": "i", "sub": "1", "name": "ann", "realm": { "roles": ["a"] } });
+        let mut from_both = from_token.clone();
+        from_both["userinfo"] = "realm".into();
         for (stored, refreshed, expected) in [
+            (&from_both, json!({ "sub": "1", "name": "ann" }), "confirmed []"),
             (&from_token, from_userinfo.clone(), "confirmed [a]"),
             (&from_token, json!({ "iss": "i", "sub": "1", "name": "ann" }), "confirmed []"),
             (&from_token, json!({ "sub": "1", "name": "ann", "realm": { "roles": [] } }), "confirmed []"),
             (&from_userinfo, json!({ "sub": "1", "name": "ann" }), "confirmed []"),
             (&from_token, json!({ "sub": "1", "name": "ann" }), "incomplete [a]"),
-            (&from_token, json!({ "iss": "i", "sub": "1" }), "incomplete [a]"),
+            (&from_token, json!({ "iss": "i", "sub": "1" }), "incomplete []"),
             (&from_token, json!({ "sub": "1", "realm": { "roles": ["b"] } }), "incomplete [b]"),
             (&from_token, json!({ "sub": "1", "name": "eve" }), "rejected"),
             (&from_token, json!({ "sub": "1", "name": "" }), "rejected"),

@@ -32,6 +32,9 @@ const OUTAGE_ERRORS: [&str; 5] = [
     "temporarily_unavailable",
 ];
 
+/// The errors that ask for fewer requests, whatever the HTTP status.
+const THROTTLE_ERRORS: [&str; 3] = ["slow_down", "too_many_requests", "rate_limit_exceeded"];
+
 /// A failed request to the provider.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ProviderError {
@@ -58,6 +61,20 @@ pub(super) struct Tokens {
     pub access_token: Option<String>,
     pub id_token: Option<String>,
     pub refresh_token: Option<String>,
+    /// A string, unless the provider deviates from the standard.
+    #[serde(default)]
+    scope: Value,
+}
+
+impl Tokens {
+    /// Returns those of the `requested` scopes that were granted, as a `scope` parameter.
+    pub fn granted(&self, requested: &[String]) -> String {
+        let is_granted =
+            |scope: &&String| self.scope.as_str().is_none_or(|all| all.split(' ').any(|it| it == *scope));
+        let granted = Vec::from_iter(requested.iter().filter(is_granted).map(String::as_str));
+        // Without `openid`, the field describes only the access token.
+        if granted.contains(&"openid") { granted.join(" ") } else { requested.join(" ") }
+    }
 }
 
 /// A response of the token or userinfo endpoint. Must not be logged.
@@ -90,6 +107,9 @@ impl Response {
         let is_about_grant = GRANT_ERRORS.contains(&code)
             || status == StatusCode::BAD_REQUEST && is_code && !OUTAGE_ERRORS.contains(&code);
         Err(match self.failure(why) {
+            ProviderError::Outage(why) if THROTTLE_ERRORS.contains(&code) => {
+                ProviderError::Throttled(why, retry_after(&self.headers))
+            }
             ProviderError::Outage(why) if is_about_client => {
                 ProviderError::Outage(format!("{why}: check `audience` and auth.sso.client_secret_file"))
             }
@@ -178,6 +198,7 @@ mod tests {
             (401, r#"{"error":"invalid_request"}"#, "outage"),
             (429, r#"{"error":"invalid_grant"}"#, "throttled"),
             (429, "<html>", "throttled"),
+            (400, r#"{"error":"slow_down"}"#, "throttled"),
             (400, r#"{"error":"invalid_client"}"#, "outage"),
             (401, r#"{"error":"unauthorized_client"}"#, "outage"),
             (400, r#"{"error":"temporarily_unavailable"}"#, "outage"),
@@ -191,6 +212,19 @@ mod tests {
             (302, r#"{"id_token":"a"}"#, "outage"),
         ] {
             assert_eq!(kind(response(status, &[], Some(body)).tokens()), expected, "{status} {body}");
+        }
+    }
+
+    #[test]
+    fn a_refresh_asks_only_for_the_scopes_that_were_granted() {
+        let requested = ["openid", "email", "groups"].map(str::to_owned);
+        for (body, expected) in [
+            (r#"{"scope":"email other openid"}"#, "openid email"),
+            (r#"{"scope":"api.read"}"#, "openid email groups"),
+            (r#"{"scope":["openid"]}"#, "openid email groups"),
+            ("{}", "openid email groups"),
+        ] {
+            assert_eq!(response(200, &[], Some(body)).tokens().unwrap().granted(&requested), expected);
         }
     }
 

@@ -11,6 +11,7 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::{RecordClass, RecordKind, clock};
 
+use super::pass::OVERDUE;
 use super::{Sso, millis};
 
 /// How long a mass suspension is reported, in milliseconds.
@@ -66,7 +67,8 @@ impl Sso {
             Ok::<_, StateError>((users, mass_suspension(suspensions, period, rechecked)))
         };
         let ((users, mass_suspended), failed) = (blocking(count).await?, failures.len() as u64);
-        let cause = failures.values().min().cloned().unwrap_or_default();
+        let cause =
+            failures.values().min_by_key(|cause| (*cause == OVERDUE, *cause)).cloned().unwrap_or_default();
         let plan = |view: &View| {
             let old = RecheckStatus::get(view, "")?.unwrap_or_default();
             let failing_since = old.value.failing_since.or(Some(now)).filter(|_| failed > 0);

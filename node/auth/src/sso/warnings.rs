@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use trow_api_admin::text::{human_duration, join_names, pluralize};
-use trow_api_admin::types::finding::{Finding, SSO_USERS_UNCHECKED};
+use trow_api_admin::types::finding::{Finding, ROBOT_SECRETS_UNCHECKED, SSO_USERS_UNCHECKED};
 use trow_api_admin::types::status::ClusterStatus;
 use trow_api_admin::warnings::WarningSource;
 use trow_api_oci::auth::sso_user::SsoUser;
@@ -21,12 +21,13 @@ const NAMED_MAX: usize = 3;
 
 impl WarningSource for Sso {
     fn warnings(&self, view: &View, _: &ClusterStatus) -> Result<Vec<Finding>, StateError> {
-        let status = RecheckStatus::load(view)?;
+        let (status, robots) = (RecheckStatus::load(view)?, self.0.auth.robots_at_risk(view)?);
         let all = [
             failing(&status),
             mass_suspension(status.mass_suspended),
             unchecked(self.count_unchecked(view)?),
-            exposed(&self.0.auth.exposed_robots(view)?),
+            exposed(&robots.exposed),
+            unchecked_recipients(&robots.unchecked),
         ];
         Ok(all.into_iter().flatten().collect())
     }
@@ -68,13 +69,24 @@ fn unchecked(count: u64) -> Option<Finding> {
 }
 
 fn exposed(accounts: &BTreeSet<String>) -> Option<Finding> {
-    let more = format!("{} more", accounts.len().saturating_sub(NAMED_MAX));
-    let named = accounts.iter().take(NAMED_MAX).chain((accounts.len() > NAMED_MAX).then_some(&more));
-    let text = format!(
-        "a blocked, suspended or deleted user knows a working secret of {}: {}",
-        pluralize(accounts.len() as u64, "robot account"),
-        join_names(&named.map(String::as_str).collect::<Vec<_>>())
-    );
+    let text =
+        format!("a blocked, suspended or deleted user knows a working secret of {}", describe(accounts));
     let action = "see `trow robot list`, and replace each secret with `trow robot rotate NAME --overlap 0s`";
     (!accounts.is_empty()).then(|| Finding::warning("robot_secrets_exposed", text, action))
+}
+
+fn unchecked_recipients(accounts: &BTreeSet<String>) -> Option<Finding> {
+    let text = format!(
+        "a user who cannot be rechecked, and so may have left, knows a working secret of {}",
+        describe(accounts)
+    );
+    let action = "ask the recipients in `trow robot list` to log in, or replace each secret with `trow robot rotate NAME --overlap 0s`";
+    (!accounts.is_empty()).then(|| Finding::warning(ROBOT_SECRETS_UNCHECKED, text, action))
+}
+
+fn describe(accounts: &BTreeSet<String>) -> String {
+    let more = format!("{} more", accounts.len().saturating_sub(NAMED_MAX));
+    let named = accounts.iter().take(NAMED_MAX).chain((accounts.len() > NAMED_MAX).then_some(&more));
+    let names = join_names(&named.map(String::as_str).collect::<Vec<_>>());
+    format!("{}: {names}", pluralize(accounts.len() as u64, "robot account"))
 }
