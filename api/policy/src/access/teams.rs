@@ -95,11 +95,10 @@ impl Rule {
     /// Returns whether the rule applies to a part of `pattern`.
     fn reaches(&self, pattern: &RepoPattern, values: Placeholders<'_>) -> bool {
         resolved(&self.repos, values).filter(|own| own.overlaps(pattern)).any(|own| {
-            // The common part has no pattern of its own unless one contains the other.
-            let excludes = |except: RepoPattern| match (own.contains(pattern), pattern.contains(&own)) {
-                (true, _) => except.contains(pattern),
-                (_, true) => except.contains(&own),
-                _ => except.overlaps(pattern) && except.overlaps(&own),
+            let common = own.intersection(pattern);
+            let excludes = |except: RepoPattern| match &common {
+                Some(common) => except.contains(common),
+                None => except.overlaps(pattern) && except.overlaps(&own),
             };
             !resolved(&self.except, values).any(excludes)
         })

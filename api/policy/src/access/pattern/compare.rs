@@ -49,6 +49,30 @@ impl RepoPattern {
         later[0]
     }
 
+    /// Returns the pattern of the names that match both patterns. May be `None` although there is one.
+    pub(in crate::access) fn intersection(&self, other: &RepoPattern) -> Option<RepoPattern> {
+        if self.contains(other) || other.contains(self) {
+            return Some(if self.contains(other) { other.clone() } else { self.clone() });
+        }
+        let (mut a, mut b, mut common) = (&self.0[..], &other.0[..], Vec::new());
+        loop {
+            match (a, b) {
+                ([], []) => return Some(RepoPattern(common)),
+                ([Segment::Any], rest @ [_, ..]) | (rest @ [_, ..], [Segment::Any]) => {
+                    return Some(RepoPattern([&common[..], rest].concat()));
+                }
+                ([Segment::Text(one), ..], [Segment::Text(two), ..]) if wildcard_match(one, two) => {
+                    common.push(b[0].clone())
+                }
+                ([Segment::Text(one), ..], [Segment::Text(two), ..]) if wildcard_match(two, one) => {
+                    common.push(a[0].clone())
+                }
+                _ => return None,
+            }
+            (a, b) = (&a[1..], &b[1..]);
+        }
+    }
+
     /// Returns the text of each segment, or `None` for any number of segments, including zero.
     fn globs(&self) -> Vec<Option<&str>> {
         let mut globs = Vec::with_capacity(self.0.len() + 1);

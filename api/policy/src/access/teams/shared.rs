@@ -48,6 +48,17 @@ impl Rule {
             && scope.patterns().any(|pattern| self.reaches(&pattern, values))
     }
 
+    /// Returns whether the rule lets its managers create an account that gets `scope`, as the most specific one.
+    fn can_create_in(&self, scope: &TeamScope, values: Placeholders<'_>) -> bool {
+        let is_outranked = |own: &RepoPattern| {
+            (TeamScope::of(own).specificity(), TeamScope::of(own)) <= (scope.specificity(), scope.clone())
+        };
+        scope.patterns().any(|pattern| {
+            resolved(&self.repos, values).any(|own| own.overlaps(&pattern) && is_outranked(&own))
+                && self.reaches(&pattern, values)
+        })
+    }
+
     /// Returns whether the rule applies to everything that `pattern` of the rule `other` does.
     fn covers(&self, pattern: &RepoPattern, other: &Rule) -> bool {
         let is_no_exception =
@@ -133,10 +144,12 @@ impl AccessRules {
         let scopes: BTreeSet<&TeamScope> = named.filter_map(Principal::scope).collect();
         for scope in scopes.iter().filter(|scope| self.policy.has_scope(&self.manage_rules, scope)) {
             let for_scope = self.rules_naming(&Principal::ScopedRobots(Some((*scope).clone())));
+            // The last segment stands for any user name.
+            let below = format!("{scope}/a");
             for it in &self.manage_rules {
                 let rule = &self.policy.rules[it.index];
-                let spanning = it.candidates(scope.as_str()).filter(|(_, values)| rule.spans(scope, *values));
-                spanning.for_each(|(who, _)| add(who, it, for_scope));
+                let creators = it.candidates(&below).filter(|(_, values)| rule.can_create_in(scope, *values));
+                creators.for_each(|(who, _)| add(who, it, for_scope));
             }
         }
         // An account keeps its scope when a narrower or a wider rule takes over its repositories.

@@ -95,6 +95,7 @@ fn whoever_manages_any_repository_of_an_account_manages_a_part_of_it() {
         ("a/app", (true, false)),
         ("a/release/app", (false, true)),
         ("*/release/**", (false, true)),
+        ("*/*/cache", (true, true)),
         ("a/app b/app", (true, true)),
         ("c/**", (false, false)),
     ] {

@@ -131,6 +131,13 @@ fn a_change_names_the_managers_who_gain_access() {
     assert_eq!(gains(&policy(), &for_scope, &[]), [format!("new: {team}")]);
     assert_eq!(gains(&policy(), &for_scope, &[account("a", "a/app")]), [format!("new: {team}")]);
 
+    let crossing =
+        |text: &str| format!("{text}  - {{ who: [eve], can: [manage], repos: ['*/b', '*/docs'] }}\n");
+    let for_charts = with("{ who: [robot+charts+a+*], can: [pull], repos: [new] }");
+    assert_eq!(gains(&crossing(&policy()), &crossing(&for_charts), &[]), [format!("new: {team}")]);
+    let deeper = |text: &str| crossing(text).replace("'*/b'", "'**/b'");
+    assert_eq!(gains(&deeper(&policy()), &deeper(&for_charts), &[]), [format!("new: {team}, eve")]);
+
     let narrower = with("{ who: [eve], can: [manage], repos: [a/app] }");
     assert_eq!(gains(&policy(), &narrower, &[]), ["base/** f/docker.io/** trow-*: eve"]);
     assert_eq!(
