@@ -251,8 +251,14 @@ async fn log_out(r: Request<RevokeSessions, Prefixes>) -> Result<Committed<Revoc
     let auth = &r.auth;
     let caller = r.permissions.caller();
     let metadata = &auth.parts().metadata;
+    let has_seed = metadata.check_level(CREDENTIALS_LEVEL).is_ok();
     let applied = commit(metadata, caller.name(), Command::LogOut).await?;
-    let warnings = Vec::from_iter(propagate_access(metadata, applied.index).await);
+    let mut warnings = Vec::from_iter(propagate_access(metadata, applied.index).await);
+    warnings.extend((!has_seed).then(|| {
+        "whoever has join.secret can still forge tokens, because the upgrade is not finished: upgrade all nodes, \
+         run `trow cluster upgrade --finish`, and repeat this command"
+            .to_owned()
+    }));
     tracing::info!(index = applied.index, "revoked all sessions and tokens");
     Ok(commit_response(RevocationResponse { log_id: applied.index, warnings }, &applied))
 }

@@ -21,10 +21,11 @@ pub async fn watch(auth: Auth, path: PathBuf, problems: Problems, closing: Cance
         Ok(()) => problems.clear(ADMIN_TOKEN_INVALID),
         Err(cause) => {
             tracing::error!(file = %path.display(), cause, "admin.token is invalid");
-            let action = "fix the file before this node restarts".to_owned();
+            let action =
+                "fix the file; until the node restarts, it accepts the tokens that it last loaded".to_owned();
             problems.set(
                 ADMIN_TOKEN_INVALID,
-                format!("keeps its previous admin token, because admin.token is invalid ({cause})"),
+                format!("has not loaded the tokens in admin.token, which is invalid ({cause})"),
                 action,
             );
         }

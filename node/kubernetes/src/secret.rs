@@ -16,6 +16,7 @@ use kube::api::{ObjectMeta, PostParams};
 use tokio::time::{sleep, timeout};
 use trow_cluster::bootstrap::decide::NodeSet;
 use trow_cluster::directory::{self, ClusterFiles};
+use trow_cluster::problems::Problems;
 use trow_raft_consensus::{Metadata, blocking};
 
 use super::failure_log::FailureLog;
@@ -31,6 +32,9 @@ const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const KEY_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval at which every node checks the Secret for a new admin token.
 const TOKEN_POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// The number of failed polls after which the status has a problem. By then, the leader has restored a missing entry.
+const TOKEN_FAILURES_MAX: u64 = 5;
+const TOKEN_NOT_LOADED: &str = "admin_token_not_loaded";
 /// The time that a node waits for the current admin token.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -171,12 +175,22 @@ impl ClusterSecret {
         blocking(save).await
     }
 
-    /// Repeats [`ClusterSecret::sync_admin_token`]. Never returns.
-    pub async fn watch_admin_token(self, dir: PathBuf) {
-        let mut trouble = FailureLog::default();
+    /// Repeats [`ClusterSecret::sync_admin_token`], and reports a lasting failure in `problems`. Never returns.
+    pub async fn watch_admin_token(self, dir: PathBuf, problems: Problems) {
+        let (mut trouble, mut failures) = (FailureLog::default(), 0);
         loop {
-            trouble
-                .record("load the admin token from the cluster's Secret", &self.sync_admin_token(&dir).await);
+            let result = self.sync_admin_token(&dir).await;
+            trouble.record("load the admin token from the cluster's Secret", &result);
+            failures = if result.is_ok() { 0 } else { failures + 1 };
+            match result {
+                Ok(()) => problems.clear(TOKEN_NOT_LOADED),
+                Err(cause) if failures >= TOKEN_FAILURES_MAX => problems.set(
+                    TOKEN_NOT_LOADED,
+                    format!("keeps its previous admin token, because it cannot load the one in the Secret ({cause})"),
+                    "fix the Secret or the disk".to_owned(),
+                ),
+                Err(_) => {}
+            }
             sleep(TOKEN_POLL_INTERVAL).await;
         }
     }

@@ -1,5 +1,6 @@
 //! The admin token. During a rotation, there are two.
 
+use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -29,23 +30,28 @@ pub enum InvalidAdminToken {
 }
 
 impl AdminToken {
-    /// Accepts the tokens in the content of `admin.token`. If that is invalid, all of it is one token.
+    /// Accepts the tokens in the content of `admin.token`. If that is invalid, all of it is one token, unless it has
+    /// only comments.
     pub fn new(text: &str) -> Self {
-        let tokens = AdminToken::parse(text).unwrap_or_else(|_| vec![text.trim()]);
+        let tokens = match AdminToken::parse(text) {
+            Ok(tokens) => tokens,
+            Err(InvalidAdminToken::Count(0)) => Vec::new(),
+            Err(_) => vec![text.trim()],
+        };
         AdminToken(Arc::new(RwLock::new(hashes(&tokens))))
     }
 
-    /// Returns the tokens in the content of `admin.token`. Blank lines are ignored, and so are lines that start with
-    /// `#`, unless there is only one line.
+    /// Returns the tokens in the content of `admin.token`. Blank and repeated lines are ignored, and so are lines that
+    /// start with `#`, unless that is the only line and has no spaces.
     ///
     /// # Errors
     /// See [`InvalidAdminToken`].
     pub fn parse(text: &str) -> Result<Vec<&str>, InvalidAdminToken> {
         let lines = text.lines().map(|line| line.trim_start_matches('\u{feff}').trim());
         let mut lines: Vec<_> = (1..).zip(lines).filter(|(_, line)| !line.is_empty()).collect();
-        if lines.len() > 1 {
-            lines.retain(|(_, line)| !line.starts_with('#'));
-        }
+        let (is_one_word, mut seen) =
+            (matches!(&lines[..], [(_, line)] if !line.contains(' ')), HashSet::new());
+        lines.retain(|(_, line)| (is_one_word || !line.starts_with('#')) && seen.insert(*line));
         match lines.iter().find(|(_, line)| line.len() < LENGTH_MIN) {
             _ if !(1..=2).contains(&lines.len()) => Err(InvalidAdminToken::Count(lines.len())),
             Some((number, _)) => Err(InvalidAdminToken::TooShort(*number)),
@@ -72,7 +78,9 @@ impl AdminToken {
 }
 
 fn hashes(tokens: &[&str]) -> Vec<AdminHash> {
-    tokens.iter().map(|token| Sha256::digest(token).into()).collect()
+    // The two lines may be one token that a base64 encoder has wrapped.
+    let joined = (tokens.len() > 1).then(|| tokens.join("\n"));
+    tokens.iter().copied().chain(joined.as_deref()).map(|token| Sha256::digest(token).into()).collect()
 }
 
 impl fmt::Debug for AdminToken {
@@ -94,7 +102,9 @@ mod tests {
             (format!("# {a}\n{b}"), Ok(vec![&*b])),
             (format!("{odd}\n"), Ok(vec![&*odd])),
             (format!("{a}\n\nshort"), Err(InvalidAdminToken::TooShort(3))),
-            (format!("{a}\n{b}\n{a}"), Err(InvalidAdminToken::Count(3))),
+            (format!("{a}\n{b}\n{b}"), Ok(vec![&*a, &*b])),
+            (format!("{a}\n{b}\n{a}{b}"), Err(InvalidAdminToken::Count(3))),
+            (format!("# rotated {a}\n"), Err(InvalidAdminToken::Count(0))),
             ("\n".to_owned(), Err(InvalidAdminToken::Count(0))),
         ] {
             assert_eq!(AdminToken::parse(&text), expected, "{text:?}");

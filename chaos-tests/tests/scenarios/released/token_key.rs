@@ -123,3 +123,21 @@ async fn revoking_sessions_ends_the_key_of_the_previous_version() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revoking_sessions_warns_while_a_rollback_to_the_previous_version_is_possible() {
+    scenario("token-key-delay", LIMIT, async {
+        let Some((mut cluster, _)) = previous_with_login().await? else { return Ok(()) };
+        stop(&mut cluster, 0)?;
+        cluster.nodes[0].command[0] = binary::trow().display().to_string();
+        cluster.nodes[0].env.push(("TROW_CLUSTER_LEVEL_DELAY".to_owned(), "24h".to_owned()));
+        cluster.admin.program = binary::trow();
+        cluster.start_all().await?;
+        let (code, _, warnings) =
+            cluster.admin.run(&cluster.nodes[0].client, &["access", "revoke-sessions"]).await?;
+        ensure!(code == 0 && warnings.contains("can still forge tokens"), "{warnings}");
+        cluster.done();
+        Ok(())
+    })
+    .await;
+}

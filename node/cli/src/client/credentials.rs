@@ -35,8 +35,12 @@ impl Credentials {
     pub(super) fn from_token_file(file: &Path) -> std::io::Result<Credentials> {
         let text = std::fs::read_to_string(file)?;
         // During a rotation, admin.token has two.
-        let text = AdminToken::parse(&text)
-            .map_or_else(|_| text.trim_start_matches('\u{feff}').trim(), |tokens| tokens[0]);
+        let whole = text.trim_start_matches('\u{feff}').trim();
+        let text = match AdminToken::parse(&text) {
+            Ok(tokens) => tokens[0],
+            Err(error) if whole.contains('\n') => return Err(std::io::Error::other(error)),
+            Err(_) => whole,
+        };
         let (user, secret) = text.split_once(':').map_or((None, text), |(user, secret)| (Some(user), secret));
         Ok(Credentials {
             user: user.map(str::to_owned),

@@ -38,7 +38,7 @@ pub(super) fn start(
     let own_dir = config.has_own_cluster_dir().then(|| config.cluster.dir.clone());
     tasks.spawn(kubernetes.clone().poll_scale());
     if let Some(dir) = own_dir.clone() {
-        tasks.spawn(ClusterSecret(kubernetes.clone()).watch_admin_token(dir));
+        tasks.spawn(ClusterSecret(kubernetes.clone()).watch_admin_token(dir, cluster.problems.clone()));
     }
     tasks.spawn(ClusterSecret(kubernetes.clone()).run(metadata.clone(), own_dir));
     tasks.spawn(drain_orphans(kubernetes.clone(), metadata.clone(), silence));
