@@ -133,7 +133,7 @@ async fn expire_unchecked(r: Request<ExpireUncheckedUsers>) -> Result<Committed<
     let robots = blocking(move || auth.robots_at_risk(&view)).await?.unchecked.len() as u64;
     warnings.extend((robots > 0).then(|| {
         format!(
-            "users who cannot be rechecked still know the secrets of {}: see `trow robot list`",
+            "users who have expired or cannot be rechecked still know the secrets of {}: see `trow robot list`",
             pluralize(robots, "robot account")
         )
     }));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use trow_api_policy::access::{AccessRules, Caller, Permissions, ROBOT_PREFIX};
+use trow_api_policy::access::{AccessRules, Caller, Permissions, ROBOT_PREFIX, Restriction};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Recipient, clock};
 
@@ -20,6 +20,8 @@ pub struct ValidSecret {
     pub created_by: String,
     /// `None` if it is unknown.
     pub recipient: Option<Recipient>,
+    /// The permissions, if it is a scoped account.
+    pub restriction: Option<Restriction>,
 }
 
 /// What has become of a recipient.
@@ -34,12 +36,29 @@ pub enum Standing {
     Gone(&'static str),
 }
 
+impl Standing {
+    /// Returns whether the person no longer has the access that an account gives them. `restriction` is that of a scoped
+    /// account, which gives none if nobody manages its repositories.
+    fn has_lost(&self, restriction: Option<&Restriction>) -> bool {
+        match self {
+            Standing::NoPerson | Standing::Unconfirmed => false,
+            Standing::Active(permissions) => {
+                !permissions.is_admin()
+                    && restriction.is_none_or(|it| {
+                        !permissions.manages_part_of(it) && !permissions.rules().managers_of(it).is_empty()
+                    })
+            }
+            Standing::Gone(_) => true,
+        }
+    }
+}
+
 /// The names of the accounts with a valid secret that a former user may know.
 #[derive(Default)]
 pub struct RobotsAtRisk {
-    /// The recipient is blocked, suspended or no longer a user.
+    /// The recipient is blocked, suspended or no longer a user, or can no longer manage any part of the account.
     pub exposed: BTreeSet<String>,
-    /// The recipient is a single sign-on user without a refresh token.
+    /// The recipient is a single sign-on user who has expired, or has no refresh token.
     pub unchecked: BTreeSet<String>,
 }
 
@@ -49,23 +68,23 @@ pub struct RobotsAtRisk {
 /// Fails if the metadata store cannot be read.
 pub fn valid_secrets(view: &View, now: u64) -> Result<Vec<ValidSecret>, StateError> {
     let mut all = Vec::new();
-    let mut add = |key: &str, created_by: &str, recipient| {
+    let mut add = |key: &str, created_by: &str, recipient, restriction| {
         all.push(ValidSecret {
             account: format!("{ROBOT_PREFIX}{key}"),
             created_by: created_by.to_owned(),
             recipient,
+            restriction,
         });
     };
     for (key, row) in view.robots()? {
         row.robot
             .secrets_at(now)
-            .for_each(|secret| add(&key, &row.robot.created_by, secret.recipient.clone()));
+            .for_each(|secret| add(&key, &row.robot.created_by, secret.recipient.clone(), None));
     }
     ScopedRobot::scan(view, |key, account| {
-        account
-            .value
-            .secrets_at(now)
-            .for_each(|secret| add(key, &account.value.created_by, Some(secret.recipient())));
+        account.value.secrets_at(now).for_each(|secret| {
+            add(key, &account.value.created_by, Some(secret.recipient()), account.value.restriction())
+        });
     })?;
     Ok(all)
 }
@@ -119,19 +138,23 @@ impl Auth {
     /// Fails if the metadata store cannot be read.
     pub fn robots_at_risk(&self, view: &View) -> Result<RobotsAtRisk, StateError> {
         let (rules, mut by_recipient) = (self.parts().rules.get()?, HashMap::<_, Vec<_>>::new());
-        for ValidSecret { account, recipient, .. } in valid_secrets(view, clock::now())? {
-            recipient
-                .into_iter()
-                .for_each(|recipient| by_recipient.entry(recipient).or_default().push(account.clone()));
+        for ValidSecret { account, recipient, restriction, .. } in valid_secrets(view, clock::now())? {
+            if let Some(recipient) = recipient {
+                by_recipient.entry(recipient).or_default().push((account, restriction));
+            }
         }
         let mut found = RobotsAtRisk::default();
         for (recipient, accounts) in by_recipient {
-            if let Standing::Gone(_) = self.standing(view, &rules, &recipient)? {
-                found.exposed.extend(accounts);
-            } else if recipient.sub.is_some()
-                && view.record(RefreshToken::KIND, &user_id(&recipient.name))?.is_none()
-            {
-                found.unchecked.extend(accounts);
+            let standing = self.standing(view, &rules, &recipient)?;
+            let is_unchecked = matches!(standing, Standing::Unconfirmed)
+                || recipient.sub.is_some()
+                    && view.record(RefreshToken::KIND, &user_id(&recipient.name))?.is_none();
+            for (account, restriction) in accounts {
+                if standing.has_lost(restriction.as_ref()) {
+                    found.exposed.insert(account);
+                } else if is_unchecked {
+                    found.unchecked.insert(account);
+                }
             }
         }
         Ok(found)

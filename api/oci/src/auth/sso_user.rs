@@ -65,6 +65,8 @@ pub struct RefreshToken {
     pub sealed: String,
     /// The `scope` parameter to send with it.
     pub scope: Option<String>,
+    /// Whether the provider may not have granted all of `scope`.
+    pub is_scope_unconfirmed: bool,
     /// The top-level claims that userinfo had at the login.
     pub in_userinfo: BTreeSet<String>,
     /// The fields of later versions.

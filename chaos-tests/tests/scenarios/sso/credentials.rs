@@ -37,6 +37,10 @@ async fn the_status_warns_until_the_secrets_that_a_blocked_or_suspended_user_rec
         registry.fixture.expect_exit(0, "robot rotate rotated --overlap 0s").await?;
         registry.until_warning(EXPOSED, None).await?;
 
+        registry.issuer.people(|people| people.put("ann", &["staff"]));
+        registry.until_warning(EXPOSED, Some("robot+team-a+ci")).await?;
+        registry.issuer.people(|people| people.put("ann", &["a"]));
+        registry.until_warning(EXPOSED, None).await?;
         registry.issuer.people(|people| people.accounts.remove("ann"));
         registry.until_warning(EXPOSED, Some("robot+team-a+ci")).await?;
         registry.fixture.expect_output(0, "sso delete ann@example.com", "robot+team-a+ci").await?;

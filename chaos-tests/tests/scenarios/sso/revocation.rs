@@ -1,5 +1,7 @@
 //! What was revoked at the provider stays revoked: after a new login, a recovery and a restore.
 
+use std::time::Duration;
+
 use anyhow::{Context, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::issuer::Behaviour;
@@ -98,11 +100,14 @@ async fn a_restore_warns_about_users_who_cannot_be_rechecked_until_they_are_expi
 async fn access_stops_at_the_maximum_login_age_although_rechecks_succeed() {
     scenario("sso-login-age", LIMIT, async {
         let registry = Registry::start_with(1, "", "recheck_interval = '1s'\nmax_login_age = '8s'").await?;
-        let pat = run(&registry.cli("ann").await?.0, "token create laptop").await?;
+        let (ann, _) = registry.cli("ann").await?;
+        let pat = run(&ann, "token create laptop").await?;
+        run(&ann, "robot create ci --can pull --repos team-a/app").await?;
         registry.pull(("x", &pat), APP, 200).await?;
         registry.until_rechecks(2).await?;
         registry.until_pull(("x", &pat), APP, 401).await?;
         ensure!(registry.state("ann").await? == "expired");
+        ensure!(registry.warning("robot_secrets_unchecked").await?.is_some());
         registry.session("ann").await?;
         registry.pull(("x", &pat), APP, 200).await?;
         registry.fixture.done()
@@ -123,6 +128,24 @@ async fn a_user_whom_only_userinfo_rejects_is_suspended() {
         registry.issuer.people(|people| people.userinfo_error = Some((401, "invalid_token")));
         registry.until_pull(("x", &login), APP, 401).await?;
         ensure!(registry.state("ann").await? == "suspended");
+        registry.fixture.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_login_that_is_still_waiting_ends_with_all_others() {
+    scenario("sso-waiting-login", LIMIT, async {
+        let registry = Registry::start_with(1, "", "recheck_interval = '1h'").await?;
+        let (ann, _) = registry.cli("ann").await?;
+        registry.issuer.set_behaviour(Behaviour::Delayed(Duration::from_secs(3)));
+        // The refresh is the check of the earlier login, which follows the commit of the new one.
+        let revoke = async {
+            registry.until_rechecks(1).await?;
+            run(&ann, "logout --revoke").await
+        };
+        let (mut session, _) = tokio::try_join!(registry.session("ann"), revoke)?;
+        ensure!(!session.has_session().await?);
         registry.fixture.done()
     })
     .await;

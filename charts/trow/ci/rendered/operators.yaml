@@ -2699,7 +2699,7 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: "A blocked, suspended or deleted user knows a working secret of {{ $value }} robot accounts"
+            summary: "A user who has lost access knows a working secret of {{ $value }} robot accounts"
             description: >-
               Run `trow robot list` to find the accounts.
               Replace each secret with `trow robot rotate NAME --overlap 0s`, and update its clients.

@@ -38,7 +38,7 @@ pub(super) fn rotation_reason(
 /// if a recipient is unknown. Blocks.
 pub(crate) fn known_to(view: &View, users: &[String]) -> Result<(Vec<String>, Vec<String>), StateError> {
     let (mut received, mut unknown) = (BTreeSet::new(), BTreeSet::new());
-    for ValidSecret { account, created_by, recipient } in valid_secrets(view, now())? {
+    for ValidSecret { account, created_by, recipient, .. } in valid_secrets(view, now())? {
         match recipient {
             Some(recipient) => received.extend(users.contains(&recipient.name).then_some(account)),
             None => unknown.extend(users.contains(&created_by).then_some(account)),

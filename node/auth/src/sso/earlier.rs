@@ -16,6 +16,7 @@ use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{RecordAudit, RecordChange, RecordClass, RecordKind};
 
+use super::pass::START_DELAY;
 use super::recheck::Reservation;
 use super::response::ProviderError;
 use super::{READ_TIMEOUT, Sso};
@@ -79,14 +80,17 @@ impl Sso {
 
     /// Checks new tokens promptly, and those without a result once in each recheck interval. Never returns.
     pub(super) async fn check_earlier_logins(&self) {
-        // The revision and the time of the last attempt for each user.
+        let interval = self.0.settings.recheck_interval;
+        // The revision of each user's last attempt, and the time of the next one.
         let mut tried: HashMap<String, (u64, Instant)> = HashMap::new();
+        // The previous leader may still be redeeming the tokens that are already stored.
+        for (id, revision) in self.users_with_earlier_tokens().await.unwrap_or_default() {
+            tried.insert(id, (revision, Instant::now() + START_DELAY));
+        }
         loop {
             sleep(POLL_INTERVAL).await;
             let pending = self.users_with_earlier_tokens().await.unwrap_or_default();
-            tried.retain(|id, (revision, at)| {
-                pending.get(id) == Some(revision) && at.elapsed() < self.0.settings.recheck_interval
-            });
+            tried.retain(|id, (revision, next)| pending.get(id) == Some(revision) && Instant::now() < *next);
             for (id, revision) in pending {
                 if tried.contains_key(&id) || self.0.rechecking.borrow().len() >= IN_PROGRESS_MAX {
                     continue;
@@ -95,7 +99,7 @@ impl Sso {
                 if self.0.stopping.is_cancelled() {
                     break;
                 }
-                tried.insert(id, (revision, Instant::now()));
+                tried.insert(id, (revision, Instant::now() + interval));
                 // The task outlives this node's leadership.
                 tokio::spawn(async move {
                     let Reservation(sso, id) = &reservation;

@@ -171,20 +171,23 @@ impl Sso {
         let token =
             tokens.refresh_token.as_deref().and_then(|token| self.seal(token)).map(|sealed| RefreshToken {
                 sealed,
-                // A refresh must not ask for more than was granted (RFC 6749, section 6).
-                scope: Some(tokens.granted(&login.scopes)),
+                scope: Some(login.scopes.join(" ")),
+                is_scope_unconfirmed: tokens.omits_scope(&login.scopes),
                 in_userinfo: profile.in_userinfo.clone(),
                 ..RefreshToken::default()
             });
         let plan = |view: &View| self.plan(view, &rules, (name, &provider_id), &profile, token.as_ref());
         let (user, index) = records::update(self.metadata(), name, plan).await?;
         self.wait_for_earlier_logins(&id).await;
-        // If an earlier login was revoked, the user has a new fingerprint.
-        let latest = SsoUser::get(&self.metadata().local(), &id)?.filter(|it| {
-            it.revision > index
-                && it.value.state(&rules, clock::now()) == UserState::Active
-                && it.value.sub == user.sub
-        });
+        // If an earlier login was revoked, the user has a new fingerprint. Ending all logins, including this one, also
+        // resets `session_until`.
+        let latest =
+            SsoUser::get(&self.metadata().local(), &id)?.filter(|Stored { revision, value: latest }| {
+                *revision > index
+                    && latest.sub == user.sub
+                    && latest.session_until >= user.session_until
+                    && latest.state(&rules, clock::now()) == UserState::Active
+            });
         let (user, index) = latest.map_or((user, index), |it| (it.value, it.revision));
         self.metadata().wait_applied_everywhere(index, PROPAGATION_TIMEOUT).await;
         Ok(user)

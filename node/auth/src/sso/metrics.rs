@@ -43,8 +43,7 @@ impl Metrics {
 impl Collector for Sso {
     fn encode(&self, mut out: DescriptorEncoder) -> fmt::Result {
         if let Ok(robots) = self.0.auth.robots_at_risk(&self.metadata().local()) {
-            let help =
-                "Robot accounts with a working secret that a blocked, suspended or deleted user received";
+            let help = "Robot accounts with a working secret whose recipient has lost access";
             out.encode_descriptor("trow_robot_secrets_exposed", help, None, MetricType::Gauge)?
                 .encode_gauge(&(robots.exposed.len() as i64))?;
         }

@@ -23,7 +23,7 @@ use super::{READ_TIMEOUT, Sso, millis};
 const CONCURRENT_RECHECKS: usize = 8;
 /// The maximum delay before a new leader's first pass, and before a retry. By then, the requests of the previous
 /// leader have ended, unless the provider is slow.
-const START_DELAY: Duration = Duration::from_secs(20);
+pub(super) const START_DELAY: Duration = Duration::from_secs(20);
 /// The maximum time between the starts of two rechecks in a pass.
 const SPACING_MAX: Duration = Duration::from_secs(1);
 /// The maximum pause after a 429 without `Retry-After`.

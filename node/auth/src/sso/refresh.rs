@@ -59,7 +59,7 @@ impl Sso {
         let mut result = self.refresh(provider.0, token, scope.as_deref()).await;
         // The provider may have granted fewer scopes, or may not accept the parameter.
         let is_retried = scope.is_some()
-            && matches!(&result, Err(ProviderError::Grant { code, .. }) if code != "invalid_grant");
+            && matches!(&result, Err(ProviderError::Grant { code, .. }) if code != "invalid_grant" || stored.is_scope_unconfirmed);
         if is_retried {
             result = self.refresh(provider.0, token, None).await;
         }

@@ -67,13 +67,11 @@ pub(super) struct Tokens {
 }
 
 impl Tokens {
-    /// Returns those of the `requested` scopes that were granted, as a `scope` parameter.
-    pub fn granted(&self, requested: &[String]) -> String {
-        let is_granted =
-            |scope: &&String| self.scope.as_str().is_none_or(|all| all.split(' ').any(|it| it == *scope));
-        let granted = Vec::from_iter(requested.iter().filter(is_granted).map(String::as_str));
-        // Without `openid`, the field describes only the access token.
-        if granted.contains(&"openid") { granted.join(" ") } else { requested.join(" ") }
+    /// Returns whether the provider may have granted fewer scopes than `requested`. Some only rename or omit them here.
+    pub fn omits_scope(&self, requested: &[String]) -> bool {
+        self.scope
+            .as_str()
+            .is_some_and(|all| requested.iter().any(|scope| !all.split(' ').any(|it| it == scope)))
     }
 }
 
@@ -216,15 +214,15 @@ mod tests {
     }
 
     #[test]
-    fn a_refresh_asks_only_for_the_scopes_that_were_granted() {
-        let requested = ["openid", "email", "groups"].map(str::to_owned);
+    fn only_a_list_without_a_requested_scope_omits_one() {
+        let requested = ["openid", "email"].map(str::to_owned);
         for (body, expected) in [
-            (r#"{"scope":"email other openid"}"#, "openid email"),
-            (r#"{"scope":"api.read"}"#, "openid email groups"),
-            (r#"{"scope":["openid"]}"#, "openid email groups"),
-            ("{}", "openid email groups"),
+            (r#"{"scope":"email other openid"}"#, false),
+            (r#"{"scope":"openid userinfo.email"}"#, true),
+            (r#"{"scope":["openid"]}"#, false),
+            ("{}", false),
         ] {
-            assert_eq!(response(200, &[], Some(body)).tokens().unwrap().granted(&requested), expected);
+            assert_eq!(response(200, &[], Some(body)).tokens().unwrap().omits_scope(&requested), expected);
         }
     }
 

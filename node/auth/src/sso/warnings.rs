@@ -46,7 +46,7 @@ fn failing(status: &RecheckStatus) -> Option<Finding> {
         pluralize(status.failed, USER),
         status.cause
     );
-    let action = "check the OIDC provider; `trow sso list` shows when each user's access ends";
+    let action = "check the OIDC provider, and the leader's client secret and network; `trow sso list` shows when each user's access ends";
     Some(Finding::warning("sso_rechecks_failing", text, action))
 }
 
@@ -69,15 +69,14 @@ fn unchecked(count: u64) -> Option<Finding> {
 }
 
 fn exposed(accounts: &BTreeSet<String>) -> Option<Finding> {
-    let text =
-        format!("a blocked, suspended or deleted user knows a working secret of {}", describe(accounts));
+    let text = format!("a user who has lost access knows a working secret of {}", describe(accounts));
     let action = "see `trow robot list`, and replace each secret with `trow robot rotate NAME --overlap 0s`";
     (!accounts.is_empty()).then(|| Finding::warning("robot_secrets_exposed", text, action))
 }
 
 fn unchecked_recipients(accounts: &BTreeSet<String>) -> Option<Finding> {
     let text = format!(
-        "a user who cannot be rechecked, and so may have left, knows a working secret of {}",
+        "a user who has expired or cannot be rechecked, and so may have left, knows a working secret of {}",
         describe(accounts)
     );
     let action = "ask the recipients in `trow robot list` to log in, or replace each secret with `trow robot rotate NAME --overlap 0s`";
