@@ -274,6 +274,9 @@ pub const METRICS: &[Metric] = &[
         Here,
     ),
     metric("gauge", "trow_sso_rechecks_failing", &[], Here),
+    metric("gauge", "trow_sso_users_mass_suspended", &[], Elsewhere),
+    metric("gauge", "trow_sso_users_unchecked", &[], Elsewhere),
+    metric("gauge", "trow_robot_secrets_exposed", &[], Elsewhere),
     metric("gauge", "trow_scoped_robots", &[("state", OneOf(&["valid", "expiring", "expired"]))], Here),
     metric(
         "gauge",

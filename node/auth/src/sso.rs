@@ -54,6 +54,8 @@ pub struct Settings {
     pub grace: Duration,
     /// How long credentials keep working after the user's last login, whatever the provider says.
     pub max_login_age: Option<Duration>,
+    /// Whether the refresh token that a login replaces is checked for a revocation.
+    pub check_earlier_logins: bool,
 }
 
 impl Settings {

@@ -30,8 +30,8 @@ pub enum Standing {
     NoPerson,
     /// The person has these permissions.
     Active(Permissions),
-    /// The provider has not confirmed the person recently, so they may have left.
-    Unconfirmed,
+    /// The provider has not confirmed the person recently, so they may have left. They last had these permissions.
+    Unconfirmed(Permissions),
     /// The person has no access. The text completes a sentence about them.
     Gone(&'static str),
 }
@@ -41,11 +41,12 @@ impl Standing {
     /// account, which gives none if nobody manages its repositories.
     fn has_lost(&self, restriction: Option<&Restriction>) -> bool {
         match self {
-            Standing::NoPerson | Standing::Unconfirmed => false,
-            Standing::Active(permissions) => {
+            Standing::NoPerson => false,
+            Standing::Active(permissions) | Standing::Unconfirmed(permissions) => {
                 !permissions.is_admin()
                     && restriction.is_none_or(|it| {
-                        !permissions.manages_part_of(it) && !permissions.rules().managers_of(it).is_empty()
+                        permissions.check_manages(it).is_err()
+                            && !permissions.rules().managers_of(it).is_empty()
                     })
             }
             Standing::Gone(_) => true,
@@ -56,7 +57,7 @@ impl Standing {
 /// The names of the accounts with a valid secret that a former user may know.
 #[derive(Default)]
 pub struct RobotsAtRisk {
-    /// The recipient is blocked, suspended or no longer a user, or can no longer manage any part of the account.
+    /// The recipient is blocked, suspended or no longer a user, or could no longer get the secret.
     pub exposed: BTreeSet<String>,
     /// The recipient is a single sign-on user who has expired, or has no refresh token.
     pub unchecked: BTreeSet<String>,
@@ -126,7 +127,7 @@ impl Auth {
         };
         Ok(match user.state(rules, clock::now()) {
             UserState::Active => Standing::Active(user.permissions(rules)),
-            UserState::Expired => Standing::Unconfirmed,
+            UserState::Expired => Standing::Unconfirmed(user.permissions(rules)),
             UserState::Suspended => Standing::Gone("is suspended"),
             UserState::Blocked => Standing::Gone("is blocked"),
         })
@@ -146,7 +147,7 @@ impl Auth {
         let mut found = RobotsAtRisk::default();
         for (recipient, accounts) in by_recipient {
             let standing = self.standing(view, &rules, &recipient)?;
-            let is_unchecked = matches!(standing, Standing::Unconfirmed)
+            let is_unchecked = matches!(standing, Standing::Unconfirmed(_))
                 || recipient.sub.is_some()
                     && view.record(RefreshToken::KIND, &user_id(&recipient.name))?.is_none();
             for (account, restriction) in accounts {

@@ -39,7 +39,10 @@ async fn the_status_warns_until_the_secrets_that_a_blocked_or_suspended_user_rec
 
         registry.issuer.people(|people| people.put("ann", &["staff"]));
         registry.until_warning(EXPOSED, Some("robot+team-a+ci")).await?;
+        registry.fixture.expect_exit(0, "sso expire ann@example.com").await?;
+        ensure!(registry.warning(EXPOSED).await?.is_some(), "expiring the user hides the secret");
         registry.issuer.people(|people| people.put("ann", &["a"]));
+        registry.session("ann").await?;
         registry.until_warning(EXPOSED, None).await?;
         registry.issuer.people(|people| people.accounts.remove("ann"));
         registry.until_warning(EXPOSED, Some("robot+team-a+ci")).await?;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use chaos_tests::issuer::{Behaviour, now};
+use chaos_tests::metrics;
 use chaos_tests::report::scenario;
 use chaos_tests::test_cluster::{LIMIT, WAIT_LIMIT};
 use chaos_tests::wait::until;
@@ -45,6 +46,8 @@ async fn a_rejected_client_suspends_nobody_and_a_mass_suspension_is_reported() {
 
         registry.issuer.people(|people| people.refresh_error = Some((400, "invalid_grant")));
         registry.until_warning("sso_users_suspended", Some("were suspended together")).await?;
+        let node = &registry.fixture.cluster.nodes[0];
+        ensure!(metrics::read(node, "trow_sso_users_mass_suspended", &[]).await? >= 4.0);
         registry.issuer.people(|people| people.refresh_error = None);
         registry.until_warning("sso_users_suspended", None).await?;
         registry.until_metric("trow_sso_users_mass_suspended", 0).await?;

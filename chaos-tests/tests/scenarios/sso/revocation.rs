@@ -150,3 +150,20 @@ async fn a_login_that_is_still_waiting_ends_with_all_others() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_login_ends_no_other_after_an_odd_error_or_if_the_check_is_off() {
+    scenario("sso-earlier-errors", LIMIT, async {
+        for (setting, error) in [("", "bad_request"), ("check_earlier_logins = false", "invalid_grant")] {
+            let registry =
+                Registry::start_with(1, "", &format!("recheck_interval = '1h'\n{setting}")).await?;
+            let (_, login) = registry.cli("ann").await?;
+            registry.issuer.people(|people| people.refresh_error = Some((400, error)));
+            registry.session("ann").await?;
+            registry.pull(("x", &login), APP, 200).await.context(error)?;
+            registry.fixture.done()?;
+        }
+        Ok(())
+    })
+    .await;
+}

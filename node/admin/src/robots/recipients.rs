@@ -21,9 +21,8 @@ pub(super) fn rotation_reason(
         let change = match auth.standing(view, rules, &recipient)? {
             Standing::NoPerson => None,
             Standing::Active(permissions) => lost_permission(&permissions),
-            Standing::Unconfirmed => {
-                Some("may have left, because they have not logged in or been rechecked recently")
-            }
+            Standing::Unconfirmed(permissions) => lost_permission(&permissions)
+                .or(Some("may have left, because they have not logged in or been rechecked recently")),
             Standing::Gone(change) => Some(change),
         };
         if let Some(change) = change {

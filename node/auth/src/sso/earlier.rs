@@ -90,9 +90,12 @@ impl Sso {
         loop {
             sleep(POLL_INTERVAL).await;
             let pending = self.users_with_earlier_tokens().await.unwrap_or_default();
-            tried.retain(|id, (revision, next)| pending.get(id) == Some(revision) && Instant::now() < *next);
+            tried.retain(|id, (revision, _)| pending.get(id) == Some(revision));
             for (id, revision) in pending {
-                if tried.contains_key(&id) || self.0.rechecking.borrow().len() >= IN_PROGRESS_MAX {
+                let next = tried.get(&id).map(|(_, next)| *next);
+                if next.is_some_and(|next| Instant::now() < next)
+                    || self.0.rechecking.borrow().len() >= IN_PROGRESS_MAX
+                {
                     continue;
                 }
                 let Some(reservation) = Reservation::new(self, &id) else { continue };
@@ -103,7 +106,7 @@ impl Sso {
                 // The task outlives this node's leadership.
                 tokio::spawn(async move {
                     let Reservation(sso, id) = &reservation;
-                    if let Err(cause) = sso.check_user(id).await {
+                    if let Err(cause) = sso.check_user(id, next.is_some()).await {
                         tracing::info!(job = "check an earlier login", %cause, "leader job failed, will retry");
                     }
                 });
@@ -123,7 +126,7 @@ impl Sso {
         blocking(scan).await
     }
 
-    async fn check_user(&self, id: &str) -> Result<(), UpdateError> {
+    async fn check_user(&self, id: &str, is_retry: bool) -> Result<(), UpdateError> {
         let view = self.metadata().read(READ_TIMEOUT).await?;
         let (user, tokens) = (SsoUser::get(&view, id)?, EarlierTokens::get(&view, id)?.unwrap_or_default());
         drop(view);
@@ -131,7 +134,7 @@ impl Sso {
         let provider = rules.login_provider().filter(|_| user.is_some_and(|it| it.value.is_of(&rules)));
         for sealed in tokens.value.sealed.iter().filter(|_| self.metadata().is_leader()) {
             let is_revoked = match provider {
-                Some((provider, _)) => self.is_revoked(provider, sealed).await,
+                Some((provider, _)) => self.is_revoked(provider, sealed, is_retry).await,
                 None => Some(false),
             };
             if let Some(is_revoked) = is_revoked {
@@ -142,12 +145,15 @@ impl Sso {
     }
 
     /// Redeems an encrypted token. Returns `None` if the provider gives no result.
-    async fn is_revoked(&self, provider: &OidcProvider, sealed: &str) -> Option<bool> {
+    async fn is_revoked(&self, provider: &OidcProvider, sealed: &str, is_retry: bool) -> Option<bool> {
         let Some(token) = self.open(sealed) else { return Some(true) };
         match self.refresh(provider, &token, None).await {
-            Ok(_) | Err(ProviderError::User(_)) => Some(false),
+            Ok(tokens) => tokens.access_token.or(tokens.id_token).map(|_| false),
+            Err(ProviderError::User(_)) => Some(false),
             // Dex replaces a user's refresh token at every login, and then rejects the old one like this.
-            Err(ProviderError::Grant { code, .. }) => Some(code != "invalid_request"),
+            Err(ProviderError::Grant { code, .. }) if code == "invalid_request" => Some(false),
+            // Unlike a suspension, ending the logins cannot be undone, so an unusual error counts only on a retry.
+            Err(ProviderError::Grant { code, .. }) => (code == "invalid_grant" || is_retry).then_some(true),
             Err(_) => None,
         }
     }

@@ -263,9 +263,9 @@ impl Sso {
             if view.record(EarlierTokens::KIND, &id)?.is_some() {
                 changes.push(EarlierTokens::remove(view, &id)?);
             }
-        } else if let Some(replaced) =
-            replaced.filter(|_| view.level().is_ok_and(|it| it >= CREDENTIALS_LEVEL))
-        {
+        } else if let Some(replaced) = replaced.filter(|_| {
+            self.0.settings.check_earlier_logins && view.level().is_ok_and(|it| it >= CREDENTIALS_LEVEL)
+        }) {
             changes.push(EarlierTokens::add(view, &id, replaced.value.sealed)?);
         }
         changes.push(user.put(&id, revision));

@@ -214,6 +214,7 @@ mod tests {
             recheck_interval: Duration::ZERO,
             grace: Duration::from_millis(grace),
             max_login_age: max_login_age.map(Duration::from_millis),
+            check_earlier_logins: true,
         }
     }
 

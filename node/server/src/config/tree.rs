@@ -288,6 +288,7 @@ impl Config {
                 recheck_interval: r.or("auth.sso.recheck_interval", 15 * MINUTE),
                 grace: r.or("auth.sso.grace", 72 * HOUR),
                 max_login_age: r.optional("auth.sso.max_login_age"),
+                check_earlier_logins: r.or("auth.sso.check_earlier_logins", true),
             },
             max_token_ttl: r.or("auth.sso.max_token_ttl", 365 * 24 * HOUR),
         };
