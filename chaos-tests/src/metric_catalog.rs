@@ -73,6 +73,7 @@ const ROUTES: Values = OneOf(&[
     "base",
     "catalog",
     "extensions",
+    "token",
     "blob",
     "uploads",
     "upload",
