@@ -37,8 +37,8 @@ pub enum Standing {
 }
 
 impl Standing {
-    /// Returns whether the person no longer has the access that an account gives them. `restriction` is that of a scoped
-    /// account, which gives none if nobody manages its repositories.
+    /// Returns whether the person has lost the permission to get an account's secret. `restriction` is set for a scoped
+    /// account. An active or expired person does not count if the account has no manager, because it then has no access.
     fn has_lost(&self, restriction: Option<&Restriction>) -> bool {
         match self {
             Standing::NoPerson => false,

@@ -1,7 +1,7 @@
 //! The leader's task that rechecks all users, to learn of disabled users and changed groups.
 //!
 //! A pass starts with the user who has waited longest for a result, and is paced, so that a rate limit at the provider
-//! starves nobody.
+//! does not keep delaying the same users.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
