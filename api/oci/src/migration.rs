@@ -22,11 +22,47 @@ use crate::ByteStream;
 /// The result of a request to a source.
 pub type SourceResult<T> = Result<T, SourceError>;
 
-type FindSource = dyn Fn(&RepoName) -> Result<Option<Arc<dyn Source>>, StateError> + Send + Sync;
+/// The replication rules, as far as the registry API depends on them.
+pub trait Rules: Send + Sync {
+    /// Returns the source of a repository, if it is being migrated.
+    ///
+    /// # Errors
+    /// Fails if the metadata store cannot be read, here and in [`Rules::progress`].
+    fn source(&self, repo: &RepoName) -> Result<Option<Arc<dyn Source>>, StateError>;
 
-/// Finds the source of a repository. By default, none has one. Cheap to clone.
+    /// Returns the progress of the unfinished migrations, if there are any.
+    fn progress(&self) -> Result<Option<Progress>, StateError>;
+
+    /// Fails if a deletion would have no effect, or a later copy could undo it. The error is a message for the client.
+    fn prepare_deletion<'a>(
+        &'a self,
+        repo: &'a RepoName,
+        reference: Option<&'a Reference>,
+    ) -> BoxFuture<'a, Result<(), String>>;
+}
+
+/// The progress of a cluster's migrations, which it reports to the rules that copy from it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Progress {
+    /// Everything that the last pass found has arrived.
+    CaughtUp,
+    /// Clients can pull images that the cluster does not list for a rule.
+    Incomplete,
+}
+
+impl Progress {
+    /// Returns the value of the header `Trow-Migration`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Progress::CaughtUp => "caught-up",
+            Progress::Incomplete => "incomplete",
+        }
+    }
+}
+
+/// The cluster's [`Rules`]. By default, there are none. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Migrations(Option<Arc<FindSource>>);
+pub struct Migrations(Option<Arc<dyn Rules>>);
 
 /// The old registry's side of one repository.
 pub trait Source: Send + Sync {
@@ -66,9 +102,6 @@ pub trait Source: Send + Sync {
         manifest: &'a ParsedManifest,
         missing: &'a [Digest],
     ) -> BoxFuture<'a, SourceResult<()>>;
-
-    /// Fails while a deletion could be undone by a later copy. The error is a message for the client.
-    fn check_deletion(&self) -> BoxFuture<'_, Result<(), String>>;
 }
 
 /// A manifest in the source.
@@ -95,11 +128,9 @@ pub struct SourceError {
 }
 
 impl Migrations {
-    /// Creates a lookup from a function.
-    pub fn new(
-        find: impl Fn(&RepoName) -> Result<Option<Arc<dyn Source>>, StateError> + Send + Sync + 'static,
-    ) -> Migrations {
-        Migrations(Some(Arc::new(find)))
+    /// Wraps the rules.
+    pub fn new(rules: impl Rules + 'static) -> Migrations {
+        Migrations(Some(Arc::new(rules)))
     }
 
     /// Returns the source of a repository, if it is being migrated.
@@ -107,7 +138,24 @@ impl Migrations {
     /// # Errors
     /// Fails if the metadata store cannot be read.
     pub fn source(&self, repo: &RepoName) -> Result<Option<Arc<dyn Source>>, StateError> {
-        self.0.as_ref().map_or(Ok(None), |find| find(repo))
+        self.0.as_ref().map_or(Ok(None), |rules| rules.source(repo))
+    }
+
+    pub(crate) fn progress(&self) -> Result<Option<Progress>, StateError> {
+        self.0.as_ref().map_or(Ok(None), |rules| rules.progress())
+    }
+
+    /// See [`Rules::prepare_deletion`].
+    ///
+    /// # Errors
+    /// Returns the reason to reject the deletion.
+    pub async fn prepare_deletion(
+        &self,
+        repo: &RepoName,
+        reference: Option<&Reference>,
+    ) -> Result<(), String> {
+        let Some(rules) = &self.0 else { return Ok(()) };
+        rules.prepare_deletion(repo, reference).await
     }
 }
 

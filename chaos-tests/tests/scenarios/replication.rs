@@ -5,6 +5,7 @@ mod changes;
 mod deletions;
 mod faults;
 mod large_copy;
+mod missing;
 mod model;
 mod relay;
 pub mod rules;

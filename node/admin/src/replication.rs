@@ -5,8 +5,8 @@ use std::convert::Infallible;
 use axum::body::Body;
 use futures::StreamExt as _;
 use trow_api_admin::endpoints::replication::{
-    ApproveRule, CheckReplicationPolicy, FinishRule, GetReplicationHistory, GetReplicationPolicy,
-    GetReplicationStatus, RunRule, SetReplicationPolicy, VerifyRule,
+    ApproveRule, CheckReplicationPolicy, DismissItem, FinishRule, GetReplicationHistory,
+    GetReplicationPolicy, GetReplicationStatus, RunRule, SetReplicationPolicy, VerifyRule,
 };
 use trow_api_admin::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse};
 use trow_api_admin::types::replication::{ReplicationStatus, RunResponse};
@@ -35,6 +35,7 @@ pub(crate) fn routes(routes: &mut Scope<'_, Replication>) {
     routes.add(run);
     routes.add(verify);
     routes.add(approve);
+    routes.add(dismiss);
     routes.add(finish);
 }
 
@@ -106,6 +107,11 @@ async fn approve(r: Request<ApproveRule, Replication>) -> Result<(), AdminError>
     Ok(r.state.approve(r.actor(), &rule, image.as_deref()).await?)
 }
 
+async fn dismiss(r: Request<DismissItem, Replication>) -> Result<(), AdminError> {
+    let DismissItem { rule, name } = r.parameters()?;
+    Ok(r.state.dismiss(r.actor(), &rule, &name).await?)
+}
+
 async fn finish(r: Request<FinishRule, Replication>) -> Result<(), AdminError> {
     let FinishRule { rule, revision } = r.parameters()?;
     Ok(r.state.finish(r.actor(), &rule, revision).await?)
@@ -113,9 +119,12 @@ async fn finish(r: Request<FinishRule, Replication>) -> Result<(), AdminError> {
 
 /// Rejects a deletion that a rule could undo.
 pub(super) async fn check_deletion(replication: &Replication, target: &Target) -> Result<(), AdminError> {
-    if let Some(source) = replication.migrations().source(&target.repo)? {
-        source.check_deletion().await.map_err(AdminError::Conflict)?;
-    }
+    let Target { repo, reference } = target;
+    replication
+        .migrations()
+        .prepare_deletion(repo, reference.as_ref())
+        .await
+        .map_err(AdminError::Conflict)?;
     if target.reference.is_none() {
         replication.check_repository_deletion(&target.repo).await?;
     }

@@ -84,10 +84,13 @@ fn describe(change: &Change, index: u64) -> (&str, String, RecordData<'_>) {
                 RuleAction::Held => "held",
                 RuleAction::Approved => "approved",
                 RuleAction::Finished => "finished",
+                RuleAction::Dismissed => "dismissed",
             };
             let image =
                 item.as_ref().and_then(|item| Some(pin_data(&item.repo, item.reference.as_ref()?, action)));
-            let data = image.unwrap_or(RecordData { action: action.into(), ..RecordData::default() });
+            let repository = item.as_ref().map(|item| item.repo.to_string()).unwrap_or_default().into();
+            let data =
+                image.unwrap_or(RecordData { action: action.into(), repository, ..RecordData::default() });
             (kind::REPLICATION, name.clone(), data)
         }
         Change::LoggedOut => (kind::ACCESS, "tokens".to_owned(), revised("log-out")),

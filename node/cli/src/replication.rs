@@ -10,7 +10,7 @@ use clap::Subcommand;
 use serde_json::json;
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::replication::{
-    ApproveRule, CheckReplicationPolicy, RunRule, SetReplicationPolicy,
+    ApproveRule, CheckReplicationPolicy, DismissItem, RunRule, SetReplicationPolicy,
 };
 use trow_api_admin::policy_kind;
 use trow_api_admin::text::pluralize;
@@ -86,6 +86,17 @@ pub enum Replication {
         #[command(flatten)]
         common: Common,
     },
+    /// Give up on a repository or a failed image that was deleted at the source
+    #[command(after_help = "Nothing is deleted here. Whatever the source lists again is copied again.")]
+    Dismiss {
+        /// Name of the rule
+        rule: String,
+        /// REPO, REPO:TAG or REPO@DIGEST, as shown by `trow replication status`
+        #[arg(required = true)]
+        names: Vec<String>,
+        #[command(flatten)]
+        common: Common,
+    },
     /// Copy what is left, verify it, and end the rule
     Finish {
         /// Name of the rule
@@ -120,6 +131,7 @@ impl Replication {
                     None => format!("The rule {rule} continues."),
                 })
             }
+            Replication::Dismiss { rule, names, common } => dismiss(&rule, &names, &common),
             Replication::Finish { rule, force, common } => verify::finish(&rule, force, &common),
         }
     }
@@ -168,6 +180,18 @@ fn run(rule: String, mut names: Vec<String>, common: &Common) -> Result<(), Fail
     }
     let why = format!("the source lacks {}: check the spelling", pluralize(absent.len() as u64, "name"));
     Err(Failure::Failed(why).after(printed))
+}
+
+fn dismiss(rule: &str, names: &[String], common: &Common) -> Result<(), Failure> {
+    for (done, name) in names.iter().enumerate() {
+        let outcome = format!("Dismissed {done} of {}.", pluralize(names.len() as u64, "name"));
+        common
+            .call(DismissItem { rule: rule.to_owned(), name: name.clone() })
+            .map_err(with_outcome(&outcome))?;
+    }
+    common.print(&json!({ "rule": rule, "dismissed": names }), |_| {
+        format!("Dismissed {}. Whatever the source lists again is copied again.", names.join(", "))
+    })
 }
 
 fn read_names() -> Result<Vec<String>, Failure> {

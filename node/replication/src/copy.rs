@@ -27,6 +27,21 @@ use crate::repository::{DEPTH_MAX, Repo, not_served};
 
 /// The maximum number of manifests in one image, with its attachments.
 const MANIFESTS_MAX: usize = 10_000;
+/// The number of failed attempts after which an index is stored without the children that the source lacks. They take
+/// about 30 seconds.
+const SPARSE_ATTEMPTS: u32 = 5;
+/// The number of failed attempts after which a 404 is accepted for a queued tag that was changed here.
+const CHANGED_TAG_ATTEMPTS: u32 = 3;
+
+/// The state of a manifest after an attempt to store it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Presence {
+    Stored,
+    /// It was deleted here, and stays deleted.
+    Deleted,
+    /// The source responds with 404.
+    Unserved,
+}
 
 /// The reason to store a manifest that was deleted here.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,8 +59,8 @@ struct Job<'a> {
     repo: &'a Repo,
     /// The log index up to which the source overrides local changes.
     approved_at: Option<u64>,
-    /// Whether the item has failed before. HEAD may then be enough to reject it again.
-    is_retry: bool,
+    /// The item's row, which has its earlier failures.
+    queued: &'a QueueRow,
     /// The references that are handled or being handled.
     references: HashSet<Reference>,
     /// The manifests that are stored with all their parts.
@@ -60,11 +75,10 @@ struct Job<'a> {
 pub(crate) async fn handle(repo: &Repo, reference: &Reference, queued: &QueueRow) -> Result<(), CopyError> {
     let references = HashSet::from([reference.clone()]);
     let approved_at = if queued.approved_at > 0 { queued.approved_at } else { queued.revision };
-    let (approved_at, is_retry) = (queued.is_approved.then_some(approved_at), !queued.reason.is_empty());
     let mut job = Job {
         repo,
-        approved_at,
-        is_retry,
+        approved_at: queued.is_approved.then_some(approved_at),
+        queued,
         references,
         stored: HashSet::new(),
         referrers_indexes: HashSet::new(),
@@ -86,15 +100,20 @@ impl Job<'_> {
             if self.approved_at.is_some() && self.approved_at < Some(self.changed_at(&reference)?) {
                 self.approved_at = None;
             }
-            let is_new = local.target.is_none() && local.seen.is_none();
-            let Some(found) = self.repo.describe(&reference, is_new && !self.is_retry).await? else {
+            // After a failure, HEAD may be enough to reject the item again.
+            let is_new = local.target.is_none() && local.seen.is_none() && self.queued.reason.is_empty();
+            let Some(found) = self.repo.describe(&reference, is_new).await? else {
                 return self.absent(reference, local, completes).await;
             };
-            let (digest, source) = (found.digest, Some(found.digest));
+            let (digest, mut source) = (found.digest, Some(found.digest));
             self.referrers_indexes
                 .extend(attachments::is_referrers_tag(&reference, &digest).then_some(digest));
             let decision = match Decision::of(local, source) {
-                _ if self.is_purged(&digest)? => Decision::Keep,
+                _ if self.is_purged(&digest)? => {
+                    // Otherwise the tag's earlier copy would pass for a local change.
+                    source = local.seen.filter(|_| local.target == local.seen).or(source);
+                    Decision::Keep
+                }
                 Decision::Keep | Decision::Conflict if self.approved_at.is_some() => Decision::Copy,
                 decision => decision,
             };
@@ -102,8 +121,8 @@ impl Job<'_> {
             if decision != Decision::Keep {
                 let mut subjects = Vec::new();
                 let need = if decision == Decision::Copy { Need::Target } else { Need::None };
-                let is_stored = self.manifest(digest, Some(found), need, &mut subjects, depth).await?;
-                if !is_stored && decision == Decision::Copy {
+                if self.manifest(digest, Some(found), need, &mut subjects, depth).await? == Presence::Unserved
+                {
                     return Err(CopyError::Broken(format!("the source lacks the manifest {digest}")));
                 }
                 for subject in subjects {
@@ -128,17 +147,21 @@ impl Job<'_> {
         .boxed()
     }
 
-    /// Handles a reference for which the source responds with 404. A queued one that is still needed fails.
+    /// Handles a reference for which the source responds with 404. One that is still needed fails.
     async fn absent(
         &mut self,
         reference: Reference,
         local: LocalState,
         completes: Option<u64>,
     ) -> Result<(), CopyError> {
+        if self.approved_at.is_some() || !self.repo.is_settled(&reference)? {
+            return Err(not_served());
+        }
         if completes.is_none() {
             return Ok(());
         }
-        if self.approved_at.is_some() || !self.repo.is_settled(&reference)? {
+        // The source's image would be stored as a conflict.
+        if matches!(reference, Reference::Tag(_)) && self.queued.attempts < CHANGED_TAG_ATTEMPTS {
             return Err(not_served());
         }
         // Below that level, a settlement without a digest would forget a deletion.
@@ -174,8 +197,8 @@ impl Job<'_> {
         Ok(Subject::of_tag(tag, &old).is_some() && bodies.is_some_and(|(old, new)| appends(&old, &new)))
     }
 
-    /// Stores a manifest with its blobs and children, and adds them to `subjects`. Returns whether it is now stored.
-    /// One that was deleted here is stored again only if there is a `need`.
+    /// Stores a manifest with its blobs and children, and adds them to `subjects`. One that was deleted here is stored
+    /// again only if there is a `need`.
     fn manifest<'s>(
         &'s mut self,
         digest: Digest,
@@ -183,10 +206,10 @@ impl Job<'_> {
         need: Need,
         subjects: &'s mut Vec<Digest>,
         depth: usize,
-    ) -> BoxFuture<'s, Result<bool, CopyError>> {
+    ) -> BoxFuture<'s, Result<Presence, CopyError>> {
         async move {
             if self.stored.contains(&digest) {
-                return Ok(true);
+                return Ok(Presence::Stored);
             }
             if depth > DEPTH_MAX || self.stored.len() >= MANIFESTS_MAX {
                 let why = format!(
@@ -198,6 +221,7 @@ impl Job<'_> {
             let local = repo.state(&reference)?;
             let parsed = match repo.local_manifest(&digest)? {
                 None if need != Need::None || local.seen.is_none() => repo.source_manifest(&digest, known).await?,
+                None => return Ok(Presence::Deleted),
                 here => here,
             };
             let Some(mut parsed) = parsed else {
@@ -206,11 +230,12 @@ impl Job<'_> {
                     self.forget_attachments(digest).await?;
                     self.forget(reference).await?;
                 }
-                return Ok(false);
+                let is_unwanted = need == Need::Attachment && (local.seen.is_some() || self.is_purged(&digest)?);
+                return Ok(if is_unwanted { Presence::Deleted } else { Presence::Unserved });
             };
             let (was_deleted, is_purged) = (local.target.is_none() && local.seen.is_some(), self.is_purged(&digest)?);
             if need == Need::Attachment && (is_purged || (was_deleted && self.approved_at.is_none())) {
-                return Ok(false);
+                return Ok(Presence::Deleted);
             }
             if is_purged {
                 return Err(CopyError::Rejected(format!(
@@ -230,11 +255,14 @@ impl Job<'_> {
                 true => Need::Child,
                 false => Need::None,
             };
+            let mut unserved = Vec::new();
             for child in parsed.manifest.children.clone() {
-                parsed.manifest.marks.is_sparse |=
-                    !self.manifest(child, None, need, subjects, depth + 1).await?;
+                let presence = self.manifest(child, None, need, subjects, depth + 1).await?;
+                parsed.manifest.marks.is_sparse |= presence != Presence::Stored;
+                unserved.extend((presence == Presence::Unserved).then_some(child));
             }
             if local.target.is_none() {
+                self.check_children(&unserved)?;
                 let cx = &repo.rule.cx;
                 let quota = cx.quotas.check_manifest(&cx.metadata, None, &repo.local, &parsed.manifest).await;
                 quota.map_err(|error| CopyError::Rejected(error.message().to_owned()))?;
@@ -255,9 +283,18 @@ impl Job<'_> {
             }
             self.stored.insert(digest);
             subjects.push(digest);
-            Ok(true)
+            Ok(Presence::Stored)
         }
         .boxed()
+    }
+
+    /// Fails for an index with `unserved` children, until the source has responded in the same way for a while.
+    fn check_children(&self, unserved: &[Digest]) -> Result<(), CopyError> {
+        let Some(first) = unserved.first() else { return Ok(()) };
+        let why =
+            format!("the source lacks {} of the manifests in an index, such as {first}", unserved.len());
+        let is_confirmed = self.queued.attempts >= SPARSE_ATTEMPTS && self.queued.reason == why;
+        if is_confirmed { Ok(()) } else { Err(CopyError::Broken(why)) }
     }
 
     /// Forgets that a reference was deleted here, if it still is.

@@ -11,6 +11,8 @@
 mod blob;
 mod context;
 mod copy;
+mod deletion;
+mod dismiss;
 mod error;
 mod metrics;
 mod ownership;
@@ -22,17 +24,21 @@ mod requests;
 mod rule;
 mod status;
 mod verify;
+mod warnings;
 mod worker;
 
 use std::sync::Arc;
 
 use futures::Stream;
+use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
 use trow_api_admin::types::replication::VerifyEvent;
-use trow_api_oci::migration::Migrations;
-use trow_api_policy::replication::ReplicationPolicy;
+use trow_api_oci::migration::{Migrations, Progress, Rules, Source};
+use trow_api_policy::replication::{Mode, ReplicationPolicy};
 use trow_cache::upstream::EgressProblem;
+use trow_raft_state::StateError;
+use trow_raft_types::{Reference, RepoName};
 
 use context::Context;
 pub use context::{DiskSpace, ReplicationParts};
@@ -59,8 +65,7 @@ impl Replication {
 
     /// Returns the lookup through which pulls, pushes and admission reach the sources of migrations.
     pub fn migrations(&self) -> Migrations {
-        let context = self.0.clone();
-        Migrations::new(move |repo| relay::source(&context, repo))
+        Migrations::new(self.clone())
     }
 
     /// Returns the name of each remote that this node recently could not reach, with the failure.
@@ -89,5 +94,29 @@ impl Replication {
         policy: Option<ReplicationPolicy>,
     ) -> Result<impl Stream<Item = VerifyEvent> + use<>, RequestError> {
         Ok(verify::start(self.rule_to_verify(rule, policy).await?))
+    }
+}
+
+impl Rules for Replication {
+    fn source(&self, repo: &RepoName) -> Result<Option<Arc<dyn Source>>, StateError> {
+        Ok(relay::Relay::of(&self.0, repo)?.map(|relay| Arc::new(relay) as _))
+    }
+
+    fn progress(&self) -> Result<Option<Progress>, StateError> {
+        let (view, mut worst) = (self.0.metadata.local(), None);
+        for rule in self.0.policy(&view)?.1.rules.iter().filter(|rule| rule.mode == Mode::Migrate) {
+            let Some(row) = view.rule(&rule.name)?.filter(|row| !row.is_finished) else { continue };
+            let has_arrived = row.caught_up_at > 0 && row.waiting + row.failed + row.failed_listings == 0;
+            worst = worst.max(Some(if has_arrived { Progress::CaughtUp } else { Progress::Incomplete }));
+        }
+        Ok(worst)
+    }
+
+    fn prepare_deletion<'a>(
+        &'a self,
+        repo: &'a RepoName,
+        reference: Option<&'a Reference>,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(deletion::prepare(&self.0, repo, reference))
     }
 }

@@ -2,7 +2,8 @@
 
 use trow_api_policy::replication::{ReplicationPolicy, Rule};
 use trow_raft_state::{StateError, View};
-use trow_raft_types::RepoName;
+use trow_raft_types::replication::WorkItem;
+use trow_raft_types::{Reference, RepoName};
 
 /// A policy, with the phase that each rule has or would have if the policy were set.
 pub(crate) struct Owners<'p> {
@@ -15,6 +16,12 @@ pub(crate) struct Transfer<'p> {
     pub(crate) from: &'p Rule,
     pub(crate) to: &'p Rule,
     example: RepoName,
+}
+
+/// Returns whether the new `owner` of a repository takes over an item that the `former` one had queued.
+pub(crate) fn takes_over(owner: &Rule, former: &Rule, item: &WorkItem) -> bool {
+    let is_tag = matches!(item.reference, Some(Reference::Tag(_)));
+    (!is_tag || owner.selects_all_tags()) && owner.has_same_source(former, &item.repo)
 }
 
 impl<'p> Owners<'p> {
@@ -35,11 +42,13 @@ impl<'p> Owners<'p> {
         }
     }
 
+    /// Returns the rule that a repository belongs to.
+    pub(crate) fn owner(&self, repo: &RepoName) -> Option<&'p Rule> {
+        self.unfinished.iter().copied().find(|rule| rule.source_name(repo).is_some())
+    }
+
     fn is_owner(&self, rule: &Rule, repo: &RepoName) -> bool {
-        self.unfinished
-            .iter()
-            .find(|rule| rule.source_name(repo).is_some())
-            .is_some_and(|owner| owner.name == rule.name)
+        self.owner(repo).is_some_and(|owner| owner.name == rule.name)
     }
 
     /// Returns a warning for each earlier rule that has, or had until it was finished, repositories of `rule`.

@@ -12,10 +12,10 @@ use trow_raft_consensus::blocking;
 use trow_raft_state::StateError;
 use trow_raft_state::replication::{Lane, QueueRow};
 use trow_raft_types::replication::{QUEUE_BATCH, QueueCause, RuleStep, WorkItem};
-use trow_raft_types::{Digest, Reference};
+use trow_raft_types::{Digest, Reference, Tag};
 
 use crate::error::CopyError;
-use crate::repository::Repo;
+use crate::repository::{Repo, TagList};
 use crate::rule::RuleHandle;
 
 /// The number of waiting references at which a pass pauses.
@@ -83,18 +83,20 @@ enum Check {
     Referrers(Digest),
 }
 
+/// The result of a [`Check`].
+enum Checked {
+    /// The references to queue.
+    Differing(Vec<Reference>),
+    /// The source has listed this tag, but responds with 404.
+    Unserved(Tag),
+}
+
 /// Lists a repository, queues the references that differ, and removes the listing's queue row.
 pub(crate) async fn list(repo: &Repo, queued: &QueueRow) -> Result<(), CopyError> {
-    let (list, lister) = (repo.tags().await?, repo.clone());
-    let (mut differing, mut checks) = blocking(move || plan(&lister, list)).await?;
-    // This holds for one listing. A proxy may be at fault, and other repositories may have the API.
-    if lacks_referrers_api(repo, &checks).await? {
-        checks.retain(|check| !matches!(check, Check::Referrers(_)));
-    }
-    let mut checks = stream::iter(checks).map(|check| run_check(repo, check)).buffer_unordered(REQUESTS);
-    while let Some(found) = checks.try_next().await? {
-        differing.extend(found);
-    }
+    let differing = match repo.tags().await? {
+        Some(list) => compare(repo, list).await?,
+        None => BTreeSet::new(),
+    };
     let is_urgent = queued.is_in(Lane::UrgentListing);
     let items: Vec<WorkItem> = differing.into_iter().map(|reference| repo.item(reference)).collect();
     for batch in items.chunks(QUEUE_BATCH) {
@@ -104,6 +106,33 @@ pub(crate) async fn list(repo: &Repo, queued: &QueueRow) -> Result<(), CopyError
         repo.rule.enqueue(batch, if is_urgent { QueueCause::Deletion } else { QueueCause::Pass }).await?;
     }
     repo.rule.commit(RuleStep::Listed { repo: repo.local.clone(), completes: queued.revision }).await
+}
+
+/// Returns the references that are new or have changed at the source.
+async fn compare(repo: &Repo, list: TagList) -> Result<BTreeSet<Reference>, CopyError> {
+    let lister = repo.clone();
+    let (mut differing, mut checks) = blocking(move || plan(&lister, list)).await?;
+    // This holds for one listing. A proxy may be at fault, and other repositories may have the API.
+    if lacks_referrers_api(repo, &checks).await? {
+        if repo.has_referrers_api()? {
+            return Err(repo.no_referrers_api());
+        }
+        checks.retain(|check| !matches!(check, Check::Referrers(_)));
+    }
+    let mut checks = stream::iter(checks).map(|check| run_check(repo, check)).buffer_unordered(REQUESTS);
+    let mut unserved = BTreeSet::new();
+    while let Some(checked) = checks.try_next().await? {
+        match checked {
+            Checked::Differing(references) => differing.extend(references),
+            Checked::Unserved(tag) => drop(unserved.insert(tag)),
+        }
+    }
+    // A tag that was deleted since the first list would fail forever.
+    if !unserved.is_empty() {
+        let listed = repo.tags().await?.unwrap_or_default().tags;
+        differing.extend(listed.into_iter().filter(|tag| unserved.contains(tag)).map(Reference::Tag));
+    }
+    Ok(differing)
 }
 
 /// Returns whether the source has no referrers API for a manifest that it serves.
@@ -122,10 +151,7 @@ async fn lacks_referrers_api(repo: &Repo, checks: &[Check]) -> Result<bool, Copy
 }
 
 /// Returns the references that were never seen, and the checks for all others.
-fn plan(
-    repo: &Repo,
-    list: crate::repository::TagList,
-) -> Result<(BTreeSet<Reference>, Vec<Check>), StateError> {
+fn plan(repo: &Repo, list: TagList) -> Result<(BTreeSet<Reference>, Vec<Check>), StateError> {
     let (view, mut checks, mut subjects) = (repo.view(), Vec::new(), BTreeSet::new());
     let seen = repo.seen()?;
     for reference in &seen {
@@ -150,29 +176,30 @@ fn plan(
     Ok((unseen, checks))
 }
 
-/// Returns the references to queue. If the request fails for one image only, that image is queued, and fails there.
-async fn run_check(repo: &Repo, check: Check) -> Result<Vec<Reference>, CopyError> {
+/// If the request fails for one image only, that image is queued, and fails there.
+async fn run_check(repo: &Repo, check: Check) -> Result<Checked, CopyError> {
     let (reference, error) = match check {
-        Check::Reference(reference) => match repo.resolve(&reference).await {
-            Ok(source) => {
+        Check::Reference(reference) => match (repo.resolve(&reference).await, reference) {
+            (Ok(None), Reference::Tag(tag)) => return Ok(Checked::Unserved(tag)),
+            (Ok(source), reference) => {
                 let is_new = source.is_some() && source != repo.state(&reference)?.seen;
-                return Ok(Vec::from_iter(is_new.then_some(reference)));
+                return Ok(Checked::Differing(Vec::from_iter(is_new.then_some(reference))));
             }
-            Err(error) => (reference, error),
+            (Err(error), reference) => (reference, error),
         },
-        Check::Referrers(subject) => match repo.referrers(&subject).await {
+        Check::Referrers(subject) => match repo.find_referrers(&subject).await {
             Ok(referrers) => {
                 let mut unseen = Vec::new();
-                for referrer in referrers.into_iter().flatten().map(Reference::Digest) {
+                for referrer in referrers.into_iter().map(Reference::Digest) {
                     unseen.extend(repo.state(&referrer)?.seen.is_none().then_some(referrer));
                 }
-                return Ok(unseen);
+                return Ok(Checked::Differing(unseen));
             }
             Err(error) => (Reference::Digest(subject), error),
         },
     };
     match repo.diagnose(error).await {
         error @ (CopyError::Outage(..) | CopyError::Local(_)) => Err(error),
-        _ => Ok(vec![reference]),
+        _ => Ok(Checked::Differing(vec![reference])),
     }
 }

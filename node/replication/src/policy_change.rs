@@ -3,16 +3,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use trow_api_admin::text::pluralize;
 use trow_api_policy::replication::{ReplicationPolicy, Rule};
 use trow_raft_consensus::blocking;
-use trow_raft_state::View;
+use trow_raft_state::{StateError, View};
 use trow_raft_types::command::{REPLICATION_LEVEL, SHARED_RECORD_LEVEL};
-use trow_raft_types::replication::RuleStep;
+use trow_raft_types::replication::{RuleStep, WorkItem};
 use trow_raft_types::{Command, Outcome, RepoName};
 
 use crate::Replication;
 use crate::error::RequestError;
-use crate::ownership::Owners;
+use crate::ownership::{Owners, takes_over};
 use crate::requests::READ_TIMEOUT;
 
 /// How long `set` waits for records to be discarded. That continues afterwards.
@@ -90,6 +91,9 @@ impl Replication {
             effects.widened.insert(transfer.to.name.clone());
             effects.warnings.push(transfer.to_string());
         }
+        for rule in before.rules.iter().filter_map(successor) {
+            effects.warnings.extend(dropped_items(&view, &owners, rule)?);
+        }
         let remotes: BTreeSet<&String> =
             before.rules.iter().filter(|_| is_shared).map(|rule| &rule.remote).collect();
         for remote in remotes {
@@ -165,4 +169,31 @@ impl Replication {
             self.0.metadata.propose(actor, Command::Replicate { rule: rule.to_owned(), id, step }).await;
         applied.is_ok_and(|applied| applied.outcome == Outcome::Done)
     }
+}
+
+/// Returns a warning if a rule loses repositories whose queued images no other rule takes over.
+fn dropped_items(view: &View, owners: &Owners<'_>, rule: &Rule) -> Result<Option<String>, StateError> {
+    let Some(row) = view.rule(&rule.name)?.filter(|row| !row.is_finished) else { return Ok(None) };
+    let (mut count, mut example) = (0, None);
+    for repo in view.expected_repos(row.id)? {
+        let owner = owners.owner(&repo);
+        if owner.is_some_and(|owner| owner.name == rule.name) {
+            continue;
+        }
+        for reference in view.queued_in(row.id, &repo, usize::MAX)? {
+            let item = WorkItem::of(&repo, reference);
+            if !owner.is_some_and(|owner| takes_over(owner, rule, &item)) {
+                count += 1;
+                example.get_or_insert(item);
+            }
+        }
+    }
+    Ok(example.map(|example| {
+        format!(
+            "the rule {0} loses repositories, so it drops {1} from its queue, such as {example}. No pass finds an \
+             untagged image again: queue those with `trow replication run` once a rule covers them",
+            rule.name,
+            pluralize(count, "image")
+        )
+    }))
 }

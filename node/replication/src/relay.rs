@@ -24,39 +24,47 @@ use trow_raft_types::{Digest, Reference, RepoName, Tag};
 use crate::context::Context;
 use crate::error::CopyError;
 use crate::repository::{Repo, TagList, not_served};
-use crate::rule::RuleHandle;
 
 /// How far the recorded time of the last relayed pull may fall behind, in milliseconds.
 const RELAYED_AT_RESOLUTION: u64 = 60_000;
 
-struct Relay {
-    repo: Repo,
+/// The source of one repository.
+pub(crate) struct Relay {
+    pub(crate) repo: Repo,
+    /// Whether a pass has tried every image. A failed one must not make pushes depend on the source.
     has_caught_up: bool,
 }
 
-/// Returns the source of a repository, if it belongs to a `migrate` rule.
-pub(crate) fn source(cx: &Arc<Context>, local: &RepoName) -> Result<Option<Arc<dyn Source>>, StateError> {
-    let view = cx.metadata.local();
-    let (revision, policy) = cx.policy(&view)?;
-    let Some((rule, row)) = policy.owner(&view, local)?.filter(|(rule, _)| rule.mode == Mode::Migrate) else {
-        return Ok(None);
-    };
-    let (rule, downloads) = (rule.clone(), cx.push_downloads.clone());
-    let rule = Arc::new(RuleHandle { cx: cx.clone(), policy, revision, rule, id: row.id, downloads });
-    let state = view.rule_repo(row.id, local)?;
-    let has_caught_up = row.caught_up_at > 0 && (state.is_known || !state.is_expected);
-    Ok(Repo::new(&rule, local)?.map(|repo| Arc::new(Relay { repo, has_caught_up }) as Arc<dyn Source>))
-}
-
 impl Relay {
+    /// Returns the source of a repository, if it belongs to a `migrate` rule.
+    pub(crate) fn of(cx: &Arc<Context>, local: &RepoName) -> Result<Option<Relay>, StateError> {
+        let owned = Repo::owned(cx, local)?.filter(|(repo, _)| repo.rule.rule.mode == Mode::Migrate);
+        let Some((repo, row)) = owned else { return Ok(None) };
+        let state = repo.view().rule_repo(row.id, local)?;
+        let has_caught_up = row.caught_up_at > 0 && (state.is_known || !state.is_expected);
+        Ok(Some(Relay { repo, has_caught_up }))
+    }
+
+    /// Returns whether pulls get a reference from the source. If that cannot be checked, a queued one counts.
+    pub(crate) async fn is_relayed(&self, reference: &Reference) -> Result<bool, CopyError> {
+        let local = self.repo.state(reference)?;
+        if local.target.is_some() || local.seen.is_some() {
+            return Ok(false);
+        }
+        let is_queued =
+            self.repo.view().queued(self.repo.rule.id, &self.repo.item(reference.clone()))?.is_some();
+        Ok(self.resolve(reference).await.map_or(is_queued, |found| found.is_some()))
+    }
+
     fn remote(&self) -> Result<&Remote, CopyError> {
         Ok(&self.repo.rule.remote()?.relay)
     }
 
-    /// Converts an error. Only a failure of the source itself can be tolerated.
+    /// Converts an error. Only a source that fails, or is not configured, can be tolerated.
     fn error(&self, error: CopyError) -> SourceError {
         SourceError {
-            is_tolerable: self.has_caught_up && matches!(error, CopyError::Remote(_)),
+            is_tolerable: self.has_caught_up
+                && (matches!(error, CopyError::Remote(_)) || self.remote().is_err()),
             why: error.to_string(),
         }
     }
@@ -298,20 +306,6 @@ impl Source for Relay {
     ) -> BoxFuture<'a, SourceResult<()>> {
         Box::pin(async move {
             wait::limited(self.copy_missing(manifest, missing)).await.map_err(|error| self.error(error))
-        })
-    }
-
-    fn check_deletion(&self) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(async move {
-            match self.wait_until_known().await {
-                Ok(true) => Ok(()),
-                Ok(false) => Err(format!(
-                    "{} is still being migrated, and a later copy could undo the deletion: it is copied next, so try again \
-                     shortly, or see `trow replication status {}`",
-                    self.repo.local, self.repo.rule.rule.name
-                )),
-                Err(why) => Err(format!("failed to check the migration of {}: {why}", self.repo.local)),
-            }
         })
     }
 }

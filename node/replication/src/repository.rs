@@ -9,10 +9,13 @@ use trow_api_oci::registry::blob::visible_size;
 use trow_api_spec::manifest::parse::{ParsedManifest, parse};
 use trow_cache::upstream::remote::Remote;
 use trow_cache::upstream::{ManifestInfo, UpstreamError};
+use trow_raft_state::replication::RuleRow;
 use trow_raft_state::{ChangeInfo, StateError, View};
-use trow_raft_types::replication::{LocalState, WorkItem};
+use trow_raft_types::command::DISMISS_LEVEL;
+use trow_raft_types::replication::{LocalState, RuleStep, SourceList, WorkItem};
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
+use crate::context::Context;
 use crate::error::CopyError;
 use crate::rule::RuleHandle;
 pub(crate) use denials::RecentTags;
@@ -59,6 +62,16 @@ impl Repo {
         let Some(source) = rule.rule.source_name(local) else { return Ok(None) };
         let is_owned = !rule.cx.is_reserved(local) && rule.earlier_owner(local)?.is_none();
         Ok(is_owned.then(|| Repo { rule: rule.clone(), local: local.clone(), source }))
+    }
+
+    /// Returns a repository under the rule that it belongs to, with that rule's state.
+    pub(crate) fn owned(cx: &Arc<Context>, local: &RepoName) -> Result<Option<(Repo, RuleRow)>, StateError> {
+        let view = cx.metadata.local();
+        let (revision, policy) = cx.policy(&view)?;
+        let Some((rule, row)) = policy.owner(&view, local)? else { return Ok(None) };
+        let (rule, downloads) = (rule.clone(), cx.push_downloads.clone());
+        let rule = Arc::new(RuleHandle { cx: cx.clone(), policy, revision, rule, id: row.id, downloads });
+        Ok(Repo::new(&rule, local)?.map(|repo| (repo, row)))
     }
 
     pub(crate) fn view(&self) -> View {
@@ -176,15 +189,79 @@ impl Repo {
     /// Returns the digests of a manifest's referrers at the source, or `None` if it has no referrers API.
     pub(crate) async fn referrers(&self, subject: &Digest) -> Result<Option<Vec<Digest>>, CopyError> {
         let found = self.remote()?.referrers(&self.source, subject).await?;
+        if found.is_none()
+            && self.has_referrers_api()?
+            && self.resolve(&Reference::Digest(*subject)).await?.is_some()
+        {
+            return Err(self.no_referrers_api());
+        }
         Ok(found.map(|all| all.into_iter().map(|(digest, _)| digest).collect()))
     }
 
-    /// Returns the source's tags. A repository that clients have created here has none.
-    pub(crate) async fn tags(&self) -> Result<TagList, CopyError> {
-        match self.absent_if_unknown(self.list_tags().await?).await? {
-            None if self.is_expected()? => Err(self.no_tag_list()),
-            names => Ok(names.into_iter().flatten().collect()),
+    /// Like [`Repo::referrers`], and records if the source has that API. Only an empty list shows that it does not
+    /// use 404 for a manifest without referrers.
+    pub(crate) async fn find_referrers(&self, subject: &Digest) -> Result<Vec<Digest>, CopyError> {
+        let found = self.referrers(subject).await?;
+        if found.as_ref().is_some_and(Vec::is_empty) && !self.has_referrers_api()? {
+            self.record_served(SourceList::Referrers).await?;
         }
+        Ok(found.unwrap_or_default())
+    }
+
+    /// Returns whether the source has served the referrers API to this rule, or to another with the same source.
+    pub(crate) fn has_referrers_api(&self) -> Result<bool, StateError> {
+        let (view, own) = (self.view(), &self.rule.rule);
+        for rule in self.rule.policy.rules.iter().filter(|rule| rule.has_same_source(own, &self.local)) {
+            if let Some(row) = view.rule(&rule.name)?
+                && view.rule_repo(row.id, &self.local)?.has_referrers_api
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    pub(crate) fn no_referrers_api(&self) -> CopyError {
+        CopyError::Rejected(format!(
+            "the remote {} has served the referrers API for {}, but no longer does, so signatures could be missed: check \
+             the proxy in front of it",
+            self.rule.rule.remote, self.source
+        ))
+    }
+
+    async fn record_served(&self, list: SourceList) -> Result<(), CopyError> {
+        if self.rule.cx.metadata.check_level(DISMISS_LEVEL).is_err() {
+            return Ok(());
+        }
+        self.rule.commit(RuleStep::Served { repo: self.local.clone(), list }).await
+    }
+
+    /// Returns the source's tags, or `None` if the repository is dismissed. One that clients have created here has none.
+    pub(crate) async fn tags(&self) -> Result<Option<TagList>, CopyError> {
+        let names = self.list_tags().await?;
+        if self.is_still_dismissed(&names)? {
+            return Ok(None);
+        }
+        let names = self.absent_if_unknown(names).await?;
+        if self.view().rule_repo(self.rule.id, &self.local)?.is_dismissed {
+            self.record_served(SourceList::Tags).await?;
+        }
+        match names {
+            None if self.is_expected()? => Err(self.no_tag_list()),
+            names => Ok(Some(names.into_iter().flatten().collect())),
+        }
+    }
+
+    /// Returns whether the repository was dismissed, and this response for its tags does not show that it is back.
+    pub(crate) fn is_still_dismissed(
+        &self,
+        names: &Result<Option<Vec<String>>, UpstreamError>,
+    ) -> Result<bool, StateError> {
+        let is_absent = match names {
+            Ok(names) => names.as_ref().is_none_or(Vec::is_empty),
+            Err(error) => matches!(error, UpstreamError::Denied(_)),
+        };
+        Ok(is_absent && self.view().rule_repo(self.rule.id, &self.local)?.is_dismissed)
     }
 
     /// Requests the source's tag list, which supersedes the one that explains denials.
@@ -206,7 +283,9 @@ impl Repo {
             )),
             // Registries also respond with 404 to a missing permission or a storage error, and so do proxies.
             false => CopyError::Rejected(format!(
-                "the remote {remote} returns 404 for the tags of {source}: it is empty, deleted, hidden or unreadable"
+                "the remote {remote} returns 404 for the tags of {source}: it is empty, deleted, hidden or unreadable. \
+                 If it was deleted, run `trow replication dismiss {} {}`",
+                self.rule.rule.name, self.local
             )),
         }
     }

@@ -10,7 +10,7 @@ use trow_api_admin::types::target::Target;
 use trow_api_policy::replication::ReplicationPolicy;
 use trow_raft_state::replication::Lane;
 use trow_raft_types::replication::{QueueCause, RuleStep, WorkItem};
-use trow_raft_types::{Command, Outcome, Rejection, RepoName};
+use trow_raft_types::{Command, Outcome, Rejection};
 
 use crate::Replication;
 use crate::error::{CopyError, RequestError};
@@ -24,7 +24,7 @@ pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a change waits for every reachable member to apply it.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long `run` looks for its names at the source. Those that it cannot check in time are queued.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The number of names that it looks for at a time.
 const LOOKUPS: usize = 16;
 /// How long `finish` waits for images that were queued during the verification.
@@ -123,29 +123,6 @@ impl Replication {
         Ok(())
     }
 
-    /// Rejects the deletion of a whole repository into which a rule is still going to copy.
-    ///
-    /// # Errors
-    /// Fails if an image of the repository is waiting or has failed.
-    pub async fn check_repository_deletion(&self, repo: &RepoName) -> Result<(), RequestError> {
-        let view = self.0.metadata.read(READ_TIMEOUT).await?;
-        let policy = self.0.policy(&view)?.1;
-        let Some((rule, row)) = policy.owner(&view, repo)? else { return Ok(()) };
-        let listing = view
-            .queued(row.id, &WorkItem::listing(repo))?
-            .filter(|_| !view.rule_repo(row.id, repo).is_ok_and(|state| state.is_known));
-        let item = match view.queued_in(row.id, repo, 1)?.pop() {
-            Some(reference) => WorkItem::of(repo, reference),
-            None if listing.is_some() => WorkItem::listing(repo),
-            None => return Ok(()),
-        };
-        Err(RequestError::Conflict(format!(
-            "the rule {0} has not copied {item} yet, which would bring the repository back: wait for it, delete single \
-             images, or remove the repository from the rule; see `trow replication status {0}`",
-            rule.name
-        )))
-    }
-
     pub(crate) async fn rule_to_verify(
         &self,
         name: &str,
@@ -156,7 +133,7 @@ impl Replication {
         Ok(rule)
     }
 
-    async fn unfinished_rule(&self, name: &str) -> Result<Arc<RuleHandle>, RequestError> {
+    pub(crate) async fn unfinished_rule(&self, name: &str) -> Result<Arc<RuleHandle>, RequestError> {
         let rule = self.rule(name, None).await?;
         match rule.row() {
             Ok(row) if row.is_finished => {
@@ -228,7 +205,11 @@ async fn is_absent(rule: &Arc<RuleHandle>, item: &WorkItem) -> Result<bool, Copy
 }
 
 /// Parses a repository or image under its name at the source or here. `prefers_source` decides if both are possible.
-fn work_item(rule: &Arc<RuleHandle>, text: &str, prefers_source: bool) -> Result<WorkItem, RequestError> {
+pub(crate) fn work_item(
+    rule: &Arc<RuleHandle>,
+    text: &str,
+    prefers_source: bool,
+) -> Result<WorkItem, RequestError> {
     let invalid = |why: &str| RequestError::Invalid(format!("{text:?}: {why}"));
     let host = rule.remote().ok().map(|remote| format!("{}/", remote.settings.host));
     let name = host.and_then(|host| text.strip_prefix(&host)).unwrap_or(text);

@@ -7,10 +7,11 @@ use trow_api_policy::replication::{ReplicationPolicy, Rule};
 use trow_raft_state::StateError;
 use trow_raft_state::replication::{Record, RuleRow};
 use trow_raft_types::replication::{QUEUE_BATCH, QueueCause, RuleStep, WorkItem};
-use trow_raft_types::{Command, Outcome, Reference, Rejection, RepoName};
+use trow_raft_types::{Command, Outcome, Rejection, RepoName};
 
 use crate::context::{Context, RemoteClients};
 use crate::error::CopyError;
+use crate::ownership::takes_over;
 
 /// A rule as of one revision of the policy.
 pub(crate) struct RuleHandle {
@@ -63,11 +64,9 @@ impl RuleHandle {
     pub(crate) async fn hand_over(&self, item: &WorkItem) -> Result<(), CopyError> {
         let view = self.cx.metadata.local();
         let is_expected = view.rule_repo(self.id, &item.repo)?.is_expected || item.reference.is_some();
-        let is_tag = matches!(item.reference, Some(Reference::Tag(_)));
-        let owner = self.policy.owner(&view, &item.repo)?.filter(|(owner, row)| {
-            let is_wanted = is_expected && (!is_tag || owner.selects_all_tags());
-            row.id != self.id && is_wanted && owner.has_same_source(&self.rule, &item.repo)
-        });
+        let owner = self.policy.owner(&view, &item.repo)?;
+        let owner = owner
+            .filter(|(owner, row)| row.id != self.id && is_expected && takes_over(owner, &self.rule, item));
         drop(view);
         if let Some((owner, row)) = owner {
             let step = RuleStep::Queue { items: vec![item.clone()], cause: QueueCause::Pass };

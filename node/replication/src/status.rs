@@ -50,11 +50,11 @@ pub fn status(view: &View, only: Option<&str>, failures_max: usize) -> Result<Re
             phase,
             listing: !row.is_finished
                 && (row.is_pass_requested || !row.has_read_catalog || row.waiting_listings > 0),
-            caught_up_at: time(row.caught_up_at),
+            caught_up_at: time(row.last_complete_pass()),
             lag_ms: if row.is_finished {
                 0
             } else {
-                clock::now().saturating_sub(row.caught_up_at.max(row.set_at))
+                clock::now().saturating_sub(row.last_complete_pass().max(row.set_at))
             },
             max_lag_ms: u64::try_from(rule.max_lag.as_millis()).unwrap_or(u64::MAX),
             last_relayed_at: time(row.relayed_at),

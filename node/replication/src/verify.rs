@@ -12,10 +12,11 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use trow_api_admin::text::truncate;
 use trow_api_admin::types::replication::{Finding, VerifyCounts, VerifyEvent, VerifyResult};
+use trow_api_oci::migration::Progress;
 use trow_api_policy::replication::Mode;
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_types::name::CACHED_PREFIX;
-use trow_raft_types::{Digest, Reference, Tag};
+use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use crate::error::CopyError;
 use crate::ownership::Owners;
@@ -85,6 +86,9 @@ impl Verification {
             let why = "no repository matches the rule: check `repos`, and that the credentials may list the repositories";
             return self.report(remote, Verdict(VerifyResult::Failed, why.to_owned())).await;
         }
+        if let Some(repo) = names.iter().find_map(|name| name.parse().ok()) {
+            self.check_source_migration(&repo).await;
+        }
         stream::iter(names).for_each_concurrent(REPOSITORIES_AT_ONCE, |name| self.repository(name)).await;
         let counts = *self.counts.lock();
         if counts.same + counts.changed_here + counts.problems() == 0 {
@@ -114,6 +118,25 @@ impl Verification {
         let owners = Owners::of(&self.rule.cx.metadata.local(), &self.rule.policy);
         for transfer in owners.iter().flat_map(|owners| owners.transfers(&owners.finishing(&rule.name))) {
             self.note(format!("when this rule is finished, {transfer}")).await;
+        }
+    }
+
+    /// Reports a source that is a Trow cluster under migration, which lists only the images that it has copied.
+    async fn check_source_migration(&self, repo: &RepoName) {
+        let Ok(remote) = self.rule.remote() else { return };
+        let why = "the source is itself being migrated, and does not list the images that it has not copied";
+        match remote.background.migration(repo).await {
+            Ok(Some(Progress::Incomplete)) => {
+                let verdict = Verdict(VerifyResult::Failed, format!("{why}: finish its migration first"));
+                self.report(format!("remote {}", self.rule.rule.remote), verdict).await;
+            }
+            Ok(Some(Progress::CaughtUp)) => {
+                self.note(format!("{why}, although its last pass was complete")).await
+            }
+            Ok(None) => {}
+            Err(error) => {
+                self.note(format!("failed to check whether the source is being migrated: {error}")).await
+            }
         }
     }
 
@@ -149,8 +172,13 @@ impl Verification {
         }
         let reserved = || unsupported("the name is reserved here, or is an upstream prefix: use `prefix`");
         let repo = Repo::new(&self.rule, &local)?.ok_or_else(reserved)?;
+        let names = repo.list_tags().await?;
+        if repo.is_still_dismissed(&names)? {
+            self.note(format!("{local} was dismissed, and the source still has no tags for it")).await;
+            return Ok(());
+        }
         // The catalog may be the only evidence that the repository exists, so a denial is an error.
-        let names = repo.list_tags().await??;
+        let names = names?;
         if names.is_none() {
             self.report(local.to_string(), repo.no_tag_list().into()).await;
         }

@@ -143,6 +143,8 @@ pub enum RuleAction {
     Approved,
     /// The rule was finished.
     Finished,
+    /// An administrator confirmed that the source no longer has a repository or an image.
+    Dismissed,
 }
 
 /// The kind of change to a robot account.

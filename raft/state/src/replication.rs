@@ -34,6 +34,13 @@ pub enum Lane {
     Failed = 5,
 }
 
+impl RuleRow {
+    /// Returns the start of the last pass whose images have all arrived, or 0. `caught_up_at` ignores failed images.
+    pub fn last_complete_pass(&self) -> u64 {
+        self.complete_at.unwrap_or(self.caught_up_at)
+    }
+}
+
 impl QueueRow {
     /// Returns whether the item is in this lane.
     pub fn is_in(&self, lane: Lane) -> bool {

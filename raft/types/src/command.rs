@@ -22,7 +22,7 @@ use crate::robot::Robot;
 
 /// The highest feature level that this version supports. Levels 5, 9, 11 and 17 to 22 add no commands. Level 5
 /// introduced policies that match namespace labels.
-pub const LEVEL: u32 = 22;
+pub const LEVEL: u32 = 23;
 
 /// The feature level that introduced garbage collection, undo and retention.
 pub const RECLAIM_LEVEL: u32 = 6;
@@ -80,6 +80,10 @@ pub const WORKLOADS_LEVEL: u32 = 21;
 /// token names in an [`Origin`](crate::Origin), and scoped robot accounts in the rules of the access policy. From this
 /// level, local users can end their logins.
 pub const CREDENTIALS_LEVEL: u32 = 22;
+
+/// The feature level from which a replication rule can dismiss items, records what its source has served, and does not
+/// catch up while an image fails.
+pub const DISMISS_LEVEL: u32 = 23;
 
 /// Returns the highest feature level that this process supports.
 ///

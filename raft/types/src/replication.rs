@@ -45,6 +45,15 @@ pub enum QueueCause {
     Approval = 4,
 }
 
+/// A list of a repository at the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SourceList {
+    /// Its tags. This ends a dismissal.
+    Tags = 0,
+    /// The referrers of one of its manifests.
+    Referrers = 1,
+}
+
 /// The local state of a reference.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LocalState {
@@ -124,6 +133,10 @@ pub enum RuleStep {
     Widen,
     /// Removes a batch of a repository's rows from the rule's record, if `policy` is still the current revision.
     Discard { repo: RepoName, policy: u64 },
+    /// Removes an item that the source no longer has. A dismissed repository need not have a tag list.
+    Dismiss(WorkItem),
+    /// Records that the source has served a list, so that a later 404 for it is a failure.
+    Served { repo: RepoName, list: SourceList },
 }
 
 impl WorkItem {

@@ -77,6 +77,19 @@ pub struct ApproveRule {
 }
 endpoint!(ApproveRule: POST "replication/rules/{rule}/approve", Access::ADMIN, Empty => Json<()>);
 
+/// Gives up on a repository or a failed image that was deleted at the source.
+///
+/// The copies are kept. Fails with 409 if the source still lists the repository's tags, or the image has not failed.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DismissItem {
+    /// The name of the rule.
+    pub rule: String,
+    /// `REPO`, `REPO:TAG` or `REPO@DIGEST`.
+    pub name: String,
+}
+endpoint!(DismissItem: POST "replication/rules/{rule}/dismiss", Access::ADMIN, Empty => Json<()>);
+
 /// Marks a rule as finished, without verifying it.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

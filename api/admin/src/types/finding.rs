@@ -13,6 +13,8 @@ pub const LOW_INODES: &str = "low_inodes";
 pub const SSO_USERS_UNCHECKED: &str = "sso_users_unchecked";
 /// The kind of the warning about robot account secrets whose recipients cannot be rechecked.
 pub const ROBOT_SECRETS_UNCHECKED: &str = "robot_secrets_unchecked";
+/// The kind of warning for a replication rule that waits for approval.
+pub const REPLICATION_HELD: &str = "replication_held";
 
 open_enum! {
     /// The severity of a finding, in ascending order.

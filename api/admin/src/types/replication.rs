@@ -32,7 +32,7 @@ pub struct RuleStatus {
     pub problem: Option<String>,
     /// Whether a pass is due or is still listing the source.
     pub listing: bool,
-    /// The start of the last complete pass of which nothing is waiting (RFC 3339). Null until there is one.
+    /// The start of the last pass whose images have all arrived (RFC 3339). Null until there is one.
     pub caught_up_at: Option<String>,
     /// The time since then, or since the rule was set, in milliseconds.
     pub lag_ms: u64,

@@ -9,8 +9,8 @@ use http::request::Parts;
 use trow_api_spec::route::Route;
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
-use trow_raft_types::RepoName;
 use trow_raft_types::command::IMPORT_LEVEL;
+use trow_raft_types::{Reference, RepoName};
 
 use super::link_grace::LinkGrace;
 use super::manifest::cache::{ManifestCache, ManifestKey};
@@ -200,11 +200,11 @@ impl Endpoints {
                 push.put(&reference, query, request, body).await
             }
             Route::Manifest(repo, reference) if method == Method::DELETE => {
-                self.check_deletes(&repo).await?;
+                self.check_deletes(&repo, Some(&reference)).await?;
                 manifest::delete(metadata, &sender.permissions, (repo, reference), request).await
             }
             Route::Blob(repo, digest) if method == Method::DELETE => {
-                self.check_deletes(&repo).await?;
+                self.check_deletes(&repo, None).await?;
                 blob::delete(metadata, actor, repo, digest).await
             }
             Route::Uploads(repo) if method == Method::POST => {
@@ -247,12 +247,25 @@ impl Endpoints {
         UploadRequest { blobs: &*self.blobs, metrics: &self.metrics, repo, actor }
     }
 
-    async fn check_deletes(&self, repo: &RepoName) -> Result<(), Error> {
+    async fn check_deletes(&self, repo: &RepoName, reference: Option<&Reference>) -> Result<(), Error> {
         if !self.delete {
             return Err(Error::new(Problem::Unsupported, "deletion is disabled: registry.delete = false"));
         }
-        let Some(source) = self.migrations.source(repo)? else { return Ok(()) };
-        source.check_deletion().await.map_err(|why| Error::new(Problem::Migrating, why))
+        self.migrations
+            .prepare_deletion(repo, reference)
+            .await
+            .map_err(|why| Error::new(Problem::Migrating, why))
+    }
+
+    /// Handles `GET /v2/`. A replication rule learns from it whether this cluster is being migrated.
+    pub(crate) fn base(&self, head: &Parts) -> Result<Response, Error> {
+        let mut response = axum::Json(serde_json::json!({})).into_response();
+        if head.headers.contains_key(headers::REPLICATION)
+            && let Some(progress) = self.migrations.progress()?
+        {
+            headers::put(&mut response, headers::MIGRATION, progress.as_str());
+        }
+        Ok(response)
     }
 }
 

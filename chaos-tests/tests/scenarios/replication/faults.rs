@@ -143,7 +143,7 @@ async fn a_cut_download_resumes_where_it_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_miss_is_503_while_the_source_is_down_until_the_rule_has_caught_up() {
+async fn a_miss_is_503_while_the_source_is_down_until_the_rule_has_completed_a_pass() {
     scenario("replication-outage", LIMIT, async {
         let (mut old, fixture) = with_mock(1).await?;
         let image = add(&old, "app", "1");
@@ -161,7 +161,7 @@ async fn a_miss_is_503_while_the_source_is_down_until_the_rule_has_caught_up() {
         until("the lag grows", WAIT_LIMIT, async || Ok(lag().await? >= 2.0)).await?;
 
         old.up().await?;
-        fixture.until_rule(WAIT_LIMIT, |rule| rule["caught_up_at"].is_string()).await?;
+        fixture.until_rule(WAIT_LIMIT, |rule| is_idle(rule) && rule["failed"] == 1).await?;
         old.down().await;
         fixture.pulls("app", "1", &image).await?;
         ensure!(fixture.nodes[0].manifest("app", "failed").await?.status == 503);

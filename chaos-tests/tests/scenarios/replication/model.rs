@@ -1,6 +1,7 @@
 //! Seeded sequences of changes and faults on both sides of a rule, checked against a model of the promises.
 
 mod promises;
+mod source;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use chaos_tests::image::Image;
@@ -20,6 +21,7 @@ use trow_raft_types::Digest;
 
 use super::rules::{ANYONE_DELETES, with_mock};
 use promises::{Name, Promises};
+use source::SourceImage;
 
 const REPOS: [&str; 3] = ["shop/a", "shop/b", "bank/c"];
 const TAGS: [&str; 3] = ["1", "2", "3"];
@@ -73,7 +75,7 @@ impl Run<'_> {
     async fn run(&mut self) -> Result<()> {
         for repo in REPOS {
             for tag in TAGS {
-                self.push_to_source((self.repo(repo), tag.to_owned()), Image::random(&[100]));
+                self.push_to_source((self.repo(repo), tag.to_owned()), None)?;
             }
         }
         self.set_rules(POLICIES[1]).await?;
@@ -97,13 +99,13 @@ impl Run<'_> {
 
     async fn step(&mut self) -> Result<()> {
         let (repo, tag) = (*REPOS.choose(&mut self.rng).unwrap(), *TAGS.choose(&mut self.rng).unwrap());
-        let (name, choice) = ((self.repo(repo), tag.to_owned()), self.rng.random_range(0..24));
+        let (name, choice) = ((self.repo(repo), tag.to_owned()), self.rng.random_range(0..29));
         let other = self.promises.source.iter().filter(|(other, _)| other.0 == name.0).choose(&mut self.rng);
         let other = other.map(|(_, image)| image.clone());
         eprintln!("step {choice} on {name:?}");
         match choice {
-            0 | 1 => self.push_to_source(name, Image::random(&[100])),
-            2 => self.push_to_source(name, other.unwrap_or_else(|| Image::random(&[100]))),
+            0 | 1 => drop(self.push_to_source(name, None)?),
+            2 => drop(self.push_to_source(name, other)?),
             3 => {
                 self.old.remove_tag(&name.0, &name.1);
                 self.promises.source.remove(&name);
@@ -121,6 +123,8 @@ impl Run<'_> {
             17..=19 => self.fail_for_a_moment(name).await?,
             20 => self.change_leader().await?,
             21 => self.pass().await?,
+            22..=25 => self.fail_one_request(name).await?,
+            26 => self.hide_referrers(name).await?,
             _ => drop(self.verify().await?),
         }
         Ok(())
@@ -148,9 +152,12 @@ impl Run<'_> {
         Ok(response.header("docker-content-digest").filter(|_| response.ok()).map(str::parse).transpose()?)
     }
 
-    fn push_to_source(&mut self, name: Name, image: Image) {
-        self.old.add(&name.0, &name.1, &image);
-        self.promises.changed_at_source(name, image);
+    /// Points a tag of the source to `image`, or to a new one.
+    fn push_to_source(&mut self, name: Name, image: Option<SourceImage>) -> Result<SourceImage> {
+        let image = image.map_or_else(|| SourceImage::add(self.old, &name.0, &mut self.rng), Ok)?;
+        self.old.add_manifest(&name.0, Some(&name.1), image.manifest.clone());
+        self.promises.changed_at_source(name, image.clone());
+        Ok(image)
     }
 
     async fn push(&mut self, name: Name) -> Result<()> {
@@ -260,6 +267,42 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Moves a tag at the source, and fails one request for the new image. It must arrive without another pass.
+    async fn fail_one_request(&mut self, name: Name) -> Result<()> {
+        self.heal();
+        self.pass().await?;
+        if self.rng.random_ratio(1, 3) {
+            self.push(name.clone()).await?;
+        }
+        let image = self.push_to_source(name.clone(), None)?;
+        let manifests = image.parts().map(|digest| digest.to_string()).chain([name.1.clone()]);
+        let paths = manifests.map(|reference| format!("{}/manifests/{reference}", name.0));
+        let path = paths.choose(&mut self.rng).unwrap();
+        let status = *[404, 404, 404, 500].choose(&mut self.rng).unwrap();
+        eprintln!("one {status} for {path}");
+        self.old.rule(Rule::new(Effect::Response(status)).path(path).times(1));
+        self.pass().await?;
+        self.check().await?;
+        for digest in image.parts() {
+            let is_stored = async || Ok(self.resolve(&name.0, &digest.to_string(), true).await?.is_some());
+            until(&format!("{digest} of {name:?} is stored"), WAIT_LIMIT, is_stored).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes a proxy hide the referrers API, after the current rules have used it for this repository.
+    async fn hide_referrers(&mut self, name: Name) -> Result<()> {
+        self.heal();
+        self.push_to_source(name.clone(), None)?;
+        self.pass().await?;
+        self.old.rule(Rule::new(Effect::Response(404)).path(format!("{}/referrers/", name.0)));
+        self.push_to_source(name, None)?;
+        self.pass().await?;
+        self.verify().await?;
+        self.heal();
+        Ok(())
+    }
+
     fn heal(&mut self) {
         self.old.clear_rules();
         self.omitted = None;
@@ -320,6 +363,13 @@ impl Run<'_> {
         for ((repo, tag), digest) in &self.promises.pushes {
             let found = self.resolve(repo, tag, true).await?;
             ensure!(found == Some(*digest), "the push of {digest} to {repo}:{tag} was replaced by {found:?}");
+        }
+        for (repo, tag) in self.promises.source.keys() {
+            let Some(digest) = self.resolve(repo, tag, true).await? else { continue };
+            for platform in self.promises.platforms.get(&digest).into_iter().flatten() {
+                let found = self.resolve(repo, &platform.to_string(), true).await?;
+                ensure!(found.is_some(), "{repo}:{tag} points to an index without its platform {platform}");
+            }
         }
         Ok(())
     }

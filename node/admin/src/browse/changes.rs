@@ -67,9 +67,11 @@ async fn restore<E>(
 
 pub(crate) async fn purge(r: Request<PurgeImages, Repositories>) -> Result<ImagePurgeResponse, AdminError> {
     let query = r.parameters()?;
-    // A purge of named content is recorded, so a rule cannot undo it.
-    if !query.dry_run && query.image.reference.is_none() && query.layer.is_none() {
-        replication::check_deletion(&r.state.replication, &query.image).await?;
+    match &query.image.reference {
+        // A purge of named content is recorded, so a rule cannot undo it.
+        Some(reference) => r.state.replication.check_purge(&query.image.repo, reference).await?,
+        None if query.dry_run || query.layer.is_some() => {}
+        None => replication::check_deletion(&r.state.replication, &query.image).await?,
     }
     r.state.images.deletion(purge::purge(&r.steps(), &r.permissions, query)).await
 }

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
+use trow_api_oci::http::headers::MIGRATION;
+use trow_api_oci::migration::Progress;
 use trow_api_spec::{Host, UpstreamName};
 use trow_raft_types::{Digest, Reference, RepoName};
 
@@ -170,6 +172,15 @@ impl Remote {
             ))),
             other => other.map(drop),
         }
+    }
+
+    /// Returns the progress of the remote's own migrations, if it is a Trow cluster that has some. `repo` selects the
+    /// credentials.
+    pub async fn migration(&self, repo: &RepoName) -> Result<Option<Progress>, UpstreamError> {
+        let headers = self.found(self.registries.base_headers(&self.name_of(repo)?).await, "")?;
+        Ok(headers.as_ref().and_then(|headers| headers.get(MIGRATION)).map(|value| {
+            if value == Progress::CaughtUp.as_str() { Progress::CaughtUp } else { Progress::Incomplete }
+        }))
     }
 
     /// Parses the index that clients keep under a tag if a registry has no referrers API.

@@ -49,6 +49,13 @@ fn details(rule: &RuleStatus) -> String {
         (Phase::Held, _) => lines.push(format!(
             "Held, because the cluster was restored or recovered. To continue, run `trow replication approve {name}`."
         )),
+        (_, time) if rule.failed > 0 => lines.push(format!(
+            "Not caught up, because of {}. {}",
+            pluralize(rule.failed, "failure"),
+            time.as_ref().map_or("No pass has been complete.".to_owned(), |time| {
+                format!("The last complete pass started at {time}.")
+            })
+        )),
         (_, Some(time)) => lines.push(format!("Caught up to the pass that started at {time}.")),
         (_, None) => lines.push("The first pass is not complete.".to_owned()),
     }

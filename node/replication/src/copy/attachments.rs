@@ -28,10 +28,8 @@ impl Job<'_> {
         let probe =
             |tag| async move { Ok(repo.resolve(&tag).await?.filter(|found| *found != subject).map(|_| tag)) };
         let (referrers, tags) =
-            try_join(repo.referrers(&subject), try_join_all(tags(&subject).map(probe))).await?;
-        for reference in
-            referrers.into_iter().flatten().map(Reference::Digest).chain(tags.into_iter().flatten())
-        {
+            try_join(repo.find_referrers(&subject), try_join_all(tags(&subject).map(probe))).await?;
+        for reference in referrers.into_iter().map(Reference::Digest).chain(tags.into_iter().flatten()) {
             if !self.references.insert(reference.clone()) {
                 continue;
             }

@@ -119,7 +119,7 @@ impl Relay {
     }
 
     /// Has a new repository copied next, and waits briefly. Returns whether it is no longer new.
-    pub(super) async fn wait_until_known(&self) -> Result<bool, CopyError> {
+    pub(crate) async fn wait_until_known(&self) -> Result<bool, CopyError> {
         if self.is_new()? {
             self.repo.rule.enqueue(&[WorkItem::listing(&self.repo.local)], QueueCause::Deletion).await?;
         }

@@ -92,9 +92,15 @@ impl<'a> Checker<'a> {
         Ok(Some(match here {
             Some(here) if here == source => self.manifest(source, 0).await?,
             _ if self.repo.is_purged(&source, 0)? => Verdict(ChangedHere, "it was purged here".to_owned()),
-            Some(here) if is_seen => {
-                Verdict(ChangedHere, format!("it is {here} here, and {source} at the source"))
-            }
+            // The source's image of a conflict is stored without a tag.
+            Some(here) if is_seen => match self.manifest(source, 0).await? {
+                Verdict(Missing, why) if self.repo.local_manifest(&source)?.is_none() => {
+                    let (rule, repo) = (&self.repo.rule.rule.name, &self.repo.source);
+                    Verdict(Missing, format!("{why}: run `trow replication run {rule} {repo}@{source}`"))
+                }
+                worse if worse.0 > ChangedHere => worse,
+                _ => Verdict(ChangedHere, format!("it is {here} here, and {source} at the source")),
+            },
             None if is_seen => Verdict(ChangedHere, "it was deleted here".to_owned()),
             _ => match self.manifest(source, 0).await? {
                 worse if worse.0 > Missing => worse,

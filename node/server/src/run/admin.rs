@@ -50,6 +50,7 @@ pub(super) fn state(
         Arc::new(content.scans.clone()),
         Arc::new(content.trust_roots.clone()),
         Arc::new(content.cooldowns.clone()),
+        Arc::new(content.replication.clone()),
         Arc::new(PolicyWarnings::new(content.explainer.clone())),
     ];
     Admin {

@@ -5,7 +5,7 @@
 mod queue;
 pub(super) mod record;
 
-use trow_raft_types::command::SHARED_RECORD_LEVEL;
+use trow_raft_types::command::{DISMISS_LEVEL, SHARED_RECORD_LEVEL};
 use trow_raft_types::replication::{
     CopyAction, QUEUE_BATCH, QueueCause, RULES_MAX, RuleSpec, RuleStep, Settlement, WorkItem,
 };
@@ -177,6 +177,11 @@ pub(super) fn step(
             return Ok(Err(Rejection::StaleBase));
         }
         RuleStep::Discard { repo, .. } => self::record::discard(writer, &rule.record(), repo)?,
+        RuleStep::Dismiss(item) => {
+            Queue { writer, rule: &mut rule }.dismiss(item)?;
+            record(writer, RuleAction::Dismissed, Some(item));
+        }
+        RuleStep::Served { repo, list } => Queue { writer, rule: &mut rule }.served(repo, *list)?,
     }
     advance_pass(cx, &mut rule);
     writer.put_row(Table::Rule, name.as_bytes(), &rule)?;
@@ -185,7 +190,8 @@ pub(super) fn step(
 
 /// Makes a rule count as not caught up. Its lag continues.
 fn fall_behind(cx: &Context<'_>, rule: &mut RuleRow) {
-    (rule.set_at, rule.caught_up_at) = (rule.set_at.max(rule.caught_up_at).min(cx.now), 0);
+    rule.set_at = rule.set_at.max(rule.last_complete_pass()).min(cx.now);
+    (rule.caught_up_at, rule.complete_at) = (0, None);
 }
 
 fn advance_pass(cx: &Context<'_>, rule: &mut RuleRow) {
@@ -199,6 +205,8 @@ fn advance_pass(cx: &Context<'_>, rule: &mut RuleRow) {
             && rule.failed_listings == 0
             && !(is_inconclusive && cx.level >= SHARED_RECORD_LEVEL)
         {
+            let is_incomplete = rule.failed > 0 && cx.level >= DISMISS_LEVEL;
+            rule.complete_at = is_incomplete.then(|| rule.last_complete_pass());
             rule.caught_up_at = rule.pass_started_at;
         }
     }

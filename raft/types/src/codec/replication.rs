@@ -8,7 +8,7 @@ use crate::proto::replicate::Step;
 use crate::proto::settlement::Action;
 use crate::proto::{self, Nothing};
 use crate::push_order::SourceOrder;
-use crate::replication::{CopyAction, LocalState, QueueCause, RuleStep, Settlement, WorkItem};
+use crate::replication::{CopyAction, LocalState, QueueCause, RuleStep, Settlement, SourceList, WorkItem};
 
 pub(super) fn encode(step: &RuleStep) -> Step {
     match step {
@@ -37,6 +37,10 @@ pub(super) fn encode(step: &RuleStep) -> Step {
         RuleStep::Discard { repo, policy } => {
             Step::Discard(proto::DiscardRecord { repo: repo.to_string(), policy: *policy })
         }
+        RuleStep::Dismiss(item) => Step::Dismiss(encode_item(item)),
+        RuleStep::Served { repo, list } => {
+            Step::Served(proto::ServedList { repo: repo.to_string(), list: *list as u32 })
+        }
     }
 }
 
@@ -64,6 +68,13 @@ pub(super) fn decode(step: Option<Step>) -> Result<RuleStep, CodecError> {
         Step::Finish(_) => RuleStep::Finish,
         Step::Widen(_) => RuleStep::Widen,
         Step::Discard(it) => RuleStep::Discard { repo: decode::repo(&it.repo)?, policy: it.policy },
+        Step::Dismiss(item) => RuleStep::Dismiss(decode_item(Some(item))?),
+        Step::Served(it) => RuleStep::Served {
+            repo: decode::repo(&it.repo)?,
+            list: *[SourceList::Tags, SourceList::Referrers]
+                .get(it.list as usize)
+                .ok_or(CodecError::Unknown { what: "a list of the source" })?,
+        },
     })
 }
 
@@ -161,6 +172,9 @@ mod tests {
         steps.extend([
             RuleStep::Listed { repo: repo.clone(), completes: 6 },
             RuleStep::Skip(item.clone()),
+            RuleStep::Dismiss(item.clone()),
+            RuleStep::Served { repo: repo.clone(), list: SourceList::Tags },
+            RuleStep::Served { repo: repo.clone(), list: SourceList::Referrers },
             RuleStep::Fail { item, reason: "why".into(), retry_at: 7 },
             RuleStep::SetProblem(String::new()),
         ]);

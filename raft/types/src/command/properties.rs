@@ -3,8 +3,9 @@
 //! The matches have no wildcard, so a new command does not compile until it is classified.
 
 use super::{
-    ACCESS_LEVEL, BACKUP_LEVEL, CREDENTIALS_LEVEL, Command, DATA_SAFETY_LEVEL, HISTORY_LEVEL, IMPORT_LEVEL,
-    LEVEL, NewManifest, RECLAIM_LEVEL, RECORDS_LEVEL, REPLICATION_LEVEL, SCAN_LEVEL, SHARED_RECORD_LEVEL,
+    ACCESS_LEVEL, BACKUP_LEVEL, CREDENTIALS_LEVEL, Command, DATA_SAFETY_LEVEL, DISMISS_LEVEL, HISTORY_LEVEL,
+    IMPORT_LEVEL, LEVEL, NewManifest, RECLAIM_LEVEL, RECORDS_LEVEL, REPLICATION_LEVEL, SCAN_LEVEL,
+    SHARED_RECORD_LEVEL,
 };
 use crate::marks::Marks;
 use crate::replication::{CopyAction, RuleStep};
@@ -199,6 +200,7 @@ impl Command {
 impl RuleStep {
     fn level(&self) -> u32 {
         match self {
+            RuleStep::Dismiss(_) | RuleStep::Served { .. } => DISMISS_LEVEL,
             RuleStep::Widen | RuleStep::Discard { .. } => SHARED_RECORD_LEVEL,
             RuleStep::Settle(_)
             | RuleStep::Queue { .. }
@@ -233,7 +235,9 @@ impl RuleStep {
             | RuleStep::Approve
             | RuleStep::Finish
             | RuleStep::Widen
-            | RuleStep::Discard { .. } => None,
+            | RuleStep::Discard { .. }
+            | RuleStep::Dismiss(_)
+            | RuleStep::Served { .. } => None,
         }
     }
 }

@@ -2,12 +2,13 @@
 
 use trow_raft_types::RepoName;
 use trow_raft_types::command::SHARED_RECORD_LEVEL;
-use trow_raft_types::replication::{QueueCause, WorkItem};
+use trow_raft_types::replication::{QueueCause, SourceList, WorkItem};
 
+use super::DROP_BATCH;
 use crate::StateError;
 use crate::apply::Context;
 use crate::key::Table;
-use crate::replication::{Lane, QueueRow, RuleRepoRow, RuleRow, item_key, order_key, repo_key};
+use crate::replication::{Lane, QueueRow, RuleRepoRow, RuleRow, decode_item, item_key, order_key, repo_key};
 use crate::rows::Rows as _;
 use crate::writer::Writer;
 
@@ -67,9 +68,31 @@ impl Queue<'_, '_> {
     /// Removes an item that was not handled. Its repository must be listed again before it stops being new.
     pub(super) fn skip(&mut self, item: &WorkItem) -> Result<(), StateError> {
         self.update_repo(&item.repo, |repo| {
-            *repo = RuleRepoRow { waiting: repo.waiting, ..RuleRepoRow::default() }
+            *repo = RuleRepoRow { is_expected: false, is_listed: false, is_known: false, ..*repo }
         })?;
         self.replace(item, None)
+    }
+
+    /// Removes a reference, or marks a repository as dismissed and removes a batch of its items.
+    pub(super) fn dismiss(&mut self, item: &WorkItem) -> Result<(), StateError> {
+        if item.reference.is_some() {
+            return self.replace(item, None);
+        }
+        let mut items = Vec::new();
+        self.writer.scan_prefix(Table::Queue, &repo_key(self.rule.id, &item.repo), &mut |key, _| {
+            items.extend(decode_item(&key[8..]));
+            Ok(items.len() < DROP_BATCH)
+        })?;
+        items.iter().try_for_each(|item| self.replace(item, None))?;
+        self.update_repo(&item.repo, |repo| (repo.is_dismissed, repo.is_listed) = (true, true)).map(drop)
+    }
+
+    pub(super) fn served(&mut self, repo: &RepoName, list: SourceList) -> Result<(), StateError> {
+        let change = |repo: &mut RuleRepoRow| match list {
+            SourceList::Tags => repo.is_dismissed = false,
+            SourceList::Referrers => repo.has_referrers_api = true,
+        };
+        self.update_repo(repo, change).map(drop)
     }
 
     pub(super) fn fail(&mut self, item: &WorkItem, reason: &str, retry_at: u64) -> Result<(), StateError> {

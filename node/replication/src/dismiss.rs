@@ -1,0 +1,66 @@
+//! Gives up on a repository or an image that was deleted at the source. Only an administrator can know that.
+
+use tokio::time::timeout;
+use trow_cache::upstream::UpstreamError;
+use trow_raft_state::replication::Lane;
+use trow_raft_types::command::DISMISS_LEVEL;
+use trow_raft_types::replication::{RuleStep, WorkItem};
+
+use crate::Replication;
+use crate::error::{CopyError, RequestError};
+use crate::repository::Repo;
+use crate::requests::{LOOKUP_TIMEOUT, work_item};
+
+impl Replication {
+    /// Removes a failed image from the queue, or stops expecting a repository at the source. The copies are kept.
+    ///
+    /// # Errors
+    /// Fails if the image has not failed, or the source may still have the repository.
+    pub async fn dismiss(&self, actor: &str, name: &str, target: &str) -> Result<(), RequestError> {
+        self.0.metadata.check_level(DISMISS_LEVEL)?;
+        let rule = self.unfinished_rule(name).await?;
+        let item = work_item(&rule, target, false)?;
+        let repo = Repo::new(&rule, &item.repo)?;
+        let repo = repo.ok_or_else(|| RequestError::Conflict(CopyError::Stale.to_string()))?;
+        if let Some(why) = objection(&repo, &item).await? {
+            return Err(RequestError::Conflict(format!("{item} was not dismissed, because {why}")));
+        }
+        // One step removes a batch.
+        loop {
+            self.commit(actor, rule.command(RuleStep::Dismiss(item.clone()))).await?;
+            if item.reference.is_some() || repo.view().queued_in(rule.id, &item.repo, 1)?.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+async fn objection(repo: &Repo, item: &WorkItem) -> Result<Option<String>, RequestError> {
+    let name = &repo.rule.rule.name;
+    if item.reference.is_some() {
+        let has_failed = repo.view().queued(repo.rule.id, item)?.is_some_and(|row| row.is_in(Lane::Failed));
+        return Ok((!has_failed).then(|| format!("it has not failed: see `trow replication status {name}`")));
+    }
+    if !repo.is_expected()? {
+        return Ok(Some(format!("the rule {name} has never found it: check the spelling")));
+    }
+    Ok(match timeout(LOOKUP_TIMEOUT, has_tags(repo)).await {
+        Ok(Ok(false)) => None,
+        Ok(Ok(true)) => Some(
+            "the source still lists its tags: dismiss single images, or remove it from the rule's `repos`"
+                .to_owned(),
+        ),
+        Ok(Err(why)) => Some(format!("it is unknown whether the source has it: {why}")),
+        Err(_) => Some("the request to the source timed out: try again".to_owned()),
+    })
+}
+
+async fn has_tags(repo: &Repo) -> Result<bool, CopyError> {
+    match repo.list_tags().await? {
+        // Harbor, GitLab and Docker Hub deny access to a repository that does not exist.
+        Err(UpstreamError::Denied(_)) => {
+            Ok(repo.remote()?.check_login(&repo.source).await.map(|()| false)?)
+        }
+        names => Ok(names?.is_some_and(|names| !names.is_empty())),
+    }
+}
