@@ -20,6 +20,8 @@ pub const JOB: Job =
     Job { name: "delete unused scan results", interval: Duration::from_secs(600), level: SCAN_LEVEL };
 /// How long an artifact may wait for the result that names it.
 const ARTIFACT_GRACE: u64 = 60 * MINUTE;
+/// The maximum number of blobs in one purge.
+const PURGE_BATCH: usize = 5000;
 
 /// Runs the job once.
 ///
@@ -50,8 +52,9 @@ pub(crate) async fn run_at(metadata: &Metadata, now: u64) -> Result<(), ScanErro
     Ok(())
 }
 
-/// Returns a purge for each lost SBOM or report that no other repository has.
-fn lost(view: &View) -> Result<Vec<Command>, StateError> {
+/// Returns the purges of the lost SBOMs and reports that no other repository has. They are batched, because each purge
+/// restarts a running backup.
+pub(crate) fn lost(view: &View) -> Result<Vec<Command>, StateError> {
     if view.lost_count()? == 0 {
         return Ok(Vec::new());
     }
@@ -64,18 +67,24 @@ fn lost(view: &View) -> Result<Vec<Command>, StateError> {
     }
     // Purging it would remove intact results.
     blobs.remove(&Digest::sha256(&SHARED_CONFIG));
-    let mut purges = Vec::new();
+    let mut lost = Vec::new();
     for blob in blobs {
         if view.blob(&blob)?.is_some_and(|row| row.lost)
             && view.repos_of(&blob)?.iter().all(|repo| *repo == *REPO)
         {
             let manifests = view.manifests_referencing(&blob)?;
             if manifests.iter().all(|(repo, _)| *repo == *REPO) {
-                purges.push(Command::Purge { manifests, blobs: vec![blob] });
+                lost.push((blob, manifests));
             }
         }
     }
-    Ok(purges)
+    let purge = |batch: &[(Digest, Vec<_>)]| Command::Purge {
+        manifests: Vec::from_iter(BTreeSet::from_iter(
+            batch.iter().flat_map(|(_, manifests)| manifests.clone()),
+        )),
+        blobs: batch.iter().map(|(blob, _)| *blob).collect(),
+    };
+    Ok(lost.chunks(PURGE_BATCH).map(purge).collect())
 }
 
 fn unused(view: &View, now: u64) -> Result<(Vec<RecordChange>, Vec<Digest>), StateError> {

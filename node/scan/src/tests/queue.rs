@@ -87,6 +87,21 @@ async fn an_image_whose_artifact_is_lost_is_not_scanned_and_is_queued_again() {
 }
 
 #[tokio::test]
+async fn lost_artifacts_are_purged_together_so_that_a_backup_restarts_only_once() {
+    let (node, mut reports) = (Node::start().await, Vec::new());
+    for name in ["a", "b", "c", "d"] {
+        let digest = node.put(&format!("a/app:{name}"), &image(name)).await;
+        node.scanned(digest, &[]).await;
+        let view = node.metadata.local();
+        let artifact = ScanResult::of(&view, &digest).unwrap().scan.unwrap().artifact;
+        reports.extend(view.manifest(&crate::artifact::REPO, &artifact).unwrap().unwrap().blobs);
+    }
+    node.commit(Command::SetLost { digests: reports, seen: u64::MAX }).await;
+    let purges = cleanup::lost(&node.metadata.local()).unwrap();
+    assert!(matches!(&purges[..], [Command::Purge { manifests, .. }] if manifests.len() == 4), "{purges:?}");
+}
+
+#[tokio::test]
 async fn at_the_limit_unwatched_results_are_removed_and_then_the_status_warns() {
     let node = Node::with(Settings { results_max: 1, ..Settings::default() }).await;
     let (unwatched, first) = (node.put("a/app", &image("a")).await, node.put("a/app:1", &image("b")).await);

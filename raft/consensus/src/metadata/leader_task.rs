@@ -4,6 +4,7 @@
 //! any `await`. Each command that it proposes must therefore be safe to repeat, and to be its last.
 
 use std::fmt::Display;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -56,6 +57,7 @@ impl Metadata {
     /// Runs `work` periodically, as a task of [`Metadata::while_leader`]. Never returns, unless the job is disabled.
     ///
     /// A failure is logged. The first run and a retry start after the job's interval, or a minute if that is less.
+    /// Terms that end before the first run count towards that delay, so that frequent elections do not stop the job.
     pub async fn every<T, E: Display, F: Future<Output = Result<T, E>>>(
         &self,
         job: Job,
@@ -65,18 +67,20 @@ impl Metadata {
             return;
         }
         let interval = job.interval.max(PAUSE_MIN);
+        let first = FirstDelay::new(interval.min(DELAY_MAX));
         let repeat = || async {
             self.wait_for_level(job.level).await;
-            let mut pause = interval.min(DELAY_MAX);
+            first.wait().await;
             loop {
-                sleep(pause).await;
-                pause = match work().await {
+                let pause = match work().await {
                     Ok(_) => interval,
                     Err(cause) => {
                         log_failure(job, &cause);
                         interval.min(DELAY_MAX)
                     }
                 };
+                first.reset();
+                sleep(pause).await;
             }
         };
         self.while_leader(repeat).await;
@@ -89,6 +93,51 @@ impl Metadata {
     }
 }
 
+/// The delay before a job's first run in a term. It has [`FirstDelay::STEPS`] steps, and is never less than one.
+struct FirstDelay {
+    step: Duration,
+    /// The steps that remain.
+    left: AtomicU32,
+}
+
+impl FirstDelay {
+    const STEPS: u32 = 6;
+
+    fn new(total: Duration) -> FirstDelay {
+        FirstDelay { step: total / Self::STEPS, left: Self::STEPS.into() }
+    }
+
+    /// If this is cancelled, the next call waits only for the remaining steps.
+    async fn wait(&self) {
+        while self.left.load(Ordering::Relaxed) > 1 {
+            sleep(self.step).await;
+            self.left.fetch_sub(1, Ordering::Relaxed);
+        }
+        sleep(self.step).await;
+    }
+
+    fn reset(&self) {
+        self.left.store(Self::STEPS, Ordering::Relaxed);
+    }
+}
+
 fn log_failure(job: Job, cause: &dyn Display) {
     tracing::info!(job = job.name, %cause, "leader job failed, will retry");
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn short_terms_add_up_to_the_first_delay_but_each_waits_for_a_part_of_it() {
+        let first = FirstDelay::new(DELAY_MAX);
+        let term = async |seconds| timeout(Duration::from_secs(seconds), first.wait()).await.is_ok();
+        assert_eq!([term(25).await, term(25).await, term(25).await], [false, false, true]);
+        assert_eq!([term(9).await, term(11).await], [false, true]);
+        first.reset();
+        assert!(!term(59).await);
+    }
 }
