@@ -1,5 +1,7 @@
 //! Copies images from saved metadata and blob files into an OCI image layout. Every call blocks.
 
+pub mod omitted;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -7,6 +9,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use serde::Serialize;
+use trow_api_oci::records::Record as _;
+use trow_api_oci::trust_roots::StoredRoot;
 use trow_api_spec::image::attachment::Subject;
 use trow_api_spec::image::imported;
 use trow_layout::{Blob, BlobList, Entry, LayoutError, LayoutWriter, Manifest};
@@ -27,6 +31,30 @@ pub struct Salvaged {
     /// See [`write_policies`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub policies: BTreeMap<&'static str, PathBuf>,
+    /// See [`write_trust_roots`].
+    pub trust_roots: BTreeMap<String, PathBuf>,
+    /// The state that is not carried over.
+    pub not_salvaged: Vec<omitted::Omitted>,
+}
+
+/// Writes the trust roots imported after the log index `after` to `dir`. Returns each file, keyed by the root's name.
+///
+/// # Errors
+/// The metadata cannot be read, or a file cannot be written.
+pub fn write_trust_roots(view: &View, after: u64, dir: &Path) -> anyhow::Result<BTreeMap<String, PathBuf>> {
+    let (mut roots, mut written) = (Vec::new(), BTreeMap::new());
+    StoredRoot::scan(view, |name, root| {
+        roots.extend(
+            (root.value.is_imported && root.revision > after).then(|| (name.to_owned(), root.value.json)),
+        );
+    })?;
+    for (number, (name, json)) in (1..).zip(roots) {
+        let file = format!("trow-trust-root-{number}.json");
+        atomic_file::write(dir, &file, json.as_bytes())
+            .with_context(|| format!("write {file} in {}", dir.display()))?;
+        written.insert(name, dir.join(file));
+    }
+    Ok(written)
 }
 
 /// Writes the policies set after the log index `after` to `dir`. Returns each file, keyed by the CLI command

@@ -80,7 +80,8 @@ pub trait Record: Serialize + DeserializeOwned {
 }
 
 fn parse<T: Record>(row: &RecordRow) -> Result<Stored<T>, StateError> {
-    let value = serde_json::from_slice(&row.value).map_err(|_| StateError::Row { table: T::KIND.name })?;
+    let value =
+        serde_json::from_slice(&row.value).map_err(|_| StateError::Row { table: T::KIND.name.as_str() })?;
     Ok(Stored { revision: row.revision, value })
 }
 

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 use trow_api_policy::signature::sigstore::built_in;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{RecordClass, RecordKind};
+use trow_raft_types::{RecordClass, RecordKind, RecordName};
 
 use crate::records::{Record, UnknownFields};
 
@@ -25,7 +25,8 @@ pub struct StoredRoot {
 }
 
 impl Record for StoredRoot {
-    const KIND: RecordKind = RecordKind { name: "trust-root", class: RecordClass::BackedUp, limit: 8 };
+    const KIND: RecordKind =
+        RecordKind { name: RecordName::TrustRoot, class: RecordClass::BackedUp, limit: 8 };
 }
 
 /// Returns the `trusted_root.json` of the root with this name.

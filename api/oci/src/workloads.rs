@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use trow_api_spec::repository_resolver::RepositoryResolver;
 use trow_api_spec::{ImageName, Repository};
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{Digest, RecordClass, RecordKind};
+use trow_raft_types::{Digest, RecordClass, RecordKind, RecordName};
 
 use crate::records::{Record, UnknownFields};
 pub use record::{JOB, update};
@@ -65,7 +65,7 @@ struct StoredUse {
 
 impl Record for StoredUse {
     const KIND: RecordKind =
-        RecordKind { name: "workload-image", class: RecordClass::ClusterLocal, limit: 100_000 };
+        RecordKind { name: RecordName::WorkloadImage, class: RecordClass::ClusterLocal, limit: 100_000 };
 }
 
 /// Exists once a whole list has been stored. The key is empty.
@@ -77,7 +77,8 @@ struct Listed {
 }
 
 impl Record for Listed {
-    const KIND: RecordKind = RecordKind { name: "workload-list", class: RecordClass::ClusterLocal, limit: 1 };
+    const KIND: RecordKind =
+        RecordKind { name: RecordName::WorkloadList, class: RecordClass::ClusterLocal, limit: 1 };
 }
 
 impl ImageUse {

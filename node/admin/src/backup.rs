@@ -19,6 +19,7 @@ use trow_api_admin::endpoints::backup::{
 use trow_api_admin::types::backup::{BackupHold, BackupHoldList, BeginBackupResponse, ClusterHistory};
 use trow_api_oci::Blobs as _;
 use trow_blobs::ClusterBlobs;
+use trow_cache::upstream::Registries;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::backup;
 use trow_raft_types::command::{BACKUP_LEVEL, DATA_SAFETY_LEVEL, REPLICATION_LEVEL};
@@ -41,6 +42,8 @@ pub struct Backups {
     pub blobs: ClusterBlobs,
     /// `gc.grace`.
     pub grace: Duration,
+    /// The upstream registries, whose credential history goes into the backup.
+    pub registries: Registries,
 }
 
 pub(crate) fn routes(routes: &mut Scope<'_, Backups>) {
@@ -87,10 +90,13 @@ async fn begin(
     let (replaced, restored, time_ms) = (view.replaced()?, view.restored()?, view.time()?);
     let earlier = replaced.iter().map(|(cluster, _)| *cluster).chain(restored.map(|(cluster, _)| cluster));
     let clusters = view.cluster()?.into_iter().chain(earlier).collect();
+    let began_at_ms = view.began_at()?;
     let history = view.cluster()?.map(|cluster_id| ClusterHistory {
         cluster_id,
         replaced,
         restored_from: restored.map(|(_, backup)| backup),
+        source_cluster: restored.map(|(cluster, _)| cluster),
+        began_at_ms,
         time_ms,
         grace_ms: grace.as_millis() as u64,
     });
@@ -166,6 +172,7 @@ fn has_hold(metadata: &Metadata, backup: BackupId) -> bool {
 async fn stream_metadata(r: Request<DownloadMetadata, Backups>) -> Result<Body, AdminError> {
     let metadata = &r.metadata;
     let id: BackupId = parsed(&r.parameters()?.id)?;
+    r.state.registries.credential_history().record(metadata).await?;
     let view = metadata.read_for_backup(READ_BEFORE_WRITE_TIMEOUT).await?;
     if !has_hold(metadata, id) {
         return Err(hold_not_found());

@@ -5,8 +5,10 @@
 //! writing one file. Nothing changes until then. The other nodes learn of the switch at their next contact with
 //! that node. See `cluster/replacement.rs`.
 
+mod existing;
 mod handlers;
 pub(crate) mod missing;
+pub mod replaced;
 pub mod restore;
 mod survey;
 pub mod survivors;

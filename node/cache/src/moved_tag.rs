@@ -5,7 +5,7 @@ use trow_api_admin::types::platform::Platform;
 use trow_api_oci::cooldown::key;
 use trow_api_oci::records::{Record, Stored, UnknownFields};
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{Digest, RecordClass, RecordKind, Reference, RepoName, Tag};
+use trow_raft_types::{Digest, RecordClass, RecordKind, RecordName, Reference, RepoName, Tag};
 
 /// The state of such a tag. The key is the repository and the tag. It is removed when the new image is complete.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ pub struct Previous {
 
 impl Record for MovedTag {
     const KIND: RecordKind =
-        RecordKind { name: "cache-moved-tag", class: RecordClass::ClusterLocal, limit: 10_000 };
+        RecordKind { name: RecordName::CacheMovedTag, class: RecordClass::ClusterLocal, limit: 10_000 };
 }
 
 impl MovedTag {

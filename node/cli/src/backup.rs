@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::collections::HashSet;
 use std::num::NonZeroUsize;
 use std::rc::Rc;
-use std::time::SystemTime;
+use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use serde::Serialize;
@@ -15,7 +15,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use trow_api_admin::endpoints::backup::{RecordBackup, ReleaseBackupHold};
 use trow_api_admin::text::{human_bytes, pluralize};
 use trow_api_admin::types::backup::BeginBackupResponse;
-use trow_raft_types::{ClusterId, Digest};
+use trow_raft_types::{ClusterId, Digest, clock};
 
 use super::client::registry::with_retries;
 use super::client::{Client, block_on};
@@ -24,7 +24,7 @@ use super::failure::Failure;
 use super::output::note;
 use super::transfer::report::Amount;
 use super::transfer::with_outcome;
-use crate::backup_dir::{BackupDescription, BackupDir, PruneOptions, PruneResult};
+use crate::backup_dir::{BackupDescription, BackupDir, Lineage, OtherCluster, PruneOptions, PruneResult};
 use crate::backup_storage::{BucketOptions, Location, Writer};
 use copy::{Copied, Copier};
 use hold::{renew, try_renew};
@@ -59,6 +59,9 @@ pub struct Backup {
     /// Verify the files of earlier backups and replace corrupt ones
     #[arg(long)]
     verify: bool,
+    /// Also apply --keep to the backups of other clusters, which are otherwise kept until 30 days after their last
+    #[arg(long)]
+    prune_other_clusters: bool,
     #[command(flatten)]
     bucket: BucketOptions,
     #[command(flatten)]
@@ -95,7 +98,8 @@ struct Attempt<'a> {
     client: &'a Client,
     backups: &'a BackupDir,
     begun: BeginBackupResponse,
-    began_at: String,
+    /// The start time in Unix milliseconds.
+    began_ms: u64,
     /// The ID of the backup.
     hold: String,
     listed: &'a RefCell<HashSet<Digest>>,
@@ -134,6 +138,13 @@ impl Backup {
                  it exceeds --keep. To get them back, run `trow restore {dir} --backup {name}` on a new cluster"
             ));
         }
+        for other in report.pruned.other_clusters.iter().filter(|other| other.is_concurrent) {
+            note(&format_args!(
+                "warning: two clusters write to {dir}: this one and {}. Give each its own destination. If one is a copy \
+                 from a restore drill, stop its backups",
+                other.cluster_id
+            ));
+        }
         let printed = self.common.print(&report, Report::text);
         if report.complete {
             return printed;
@@ -155,7 +166,7 @@ impl Backup {
     ) -> Result<Option<Report>, Failure> {
         let begun = hold::begin(client, self.dir.is_bucket().then(|| self.dir.to_string())).await?;
         // The metadata is read after this, so it has every write that was acknowledged by now.
-        let began_at = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+        let began_ms = clock::now();
         if attempts.cluster != begun.clusters.first().copied() {
             *attempts = Attempts { cluster: begun.clusters.first().copied(), ..Attempts::default() };
         }
@@ -164,7 +175,7 @@ impl Backup {
             backups,
             hold: begun.id.to_string(),
             begun,
-            began_at,
+            began_ms,
             listed: &attempts.listed,
         };
         let report = self.run_attempt(&attempt).await;
@@ -178,13 +189,18 @@ impl Backup {
         let copy = async {
             let writer = backups.begin(begun.id, &begun.clusters).await?;
             let (storage, verify, needed) = (&*backups.storage, self.verify, RefCell::default());
-            let copier = Copier { client, hold, storage, writer: &*writer, verify, listed, needed };
-            let make_space =
-                async |must_free| attempt.prune(&*writer, self.keep, false, must_free).await.removed;
+            let is_restored = begun.history.as_ref().is_some_and(|history| history.restored_from.is_some());
+            let copier =
+                Copier { is_restored, client, hold, storage, writer: &*writer, verify, listed, needed };
+            let make_space = async |must_free| attempt.prune(&*writer, self, false, must_free).await.removed;
             // While blobs are lost, any older backup may be the last one with a complete image.
             let (copied, removed) = self.copy(&copier, (begun.lost_blobs == 0).then_some(make_space)).await?;
-            let description =
-                copied.contents.describe(begun.id, attempt.began_at.clone(), copied.metadata, &copied.lost);
+            let began_at =
+                humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(attempt.began_ms));
+            let description = BackupDescription {
+                lineage: begun.history.as_ref().map(|history| Lineage::new(history, attempt.began_ms)),
+                ..copied.contents.describe(begun.id, began_at.to_string(), copied.metadata, &copied.lost)
+            };
             let backup = backups.prepare(description, &copied.contents).await?;
             Ok((Rc::clone(&writer), backup, copied, removed))
         };
@@ -203,6 +219,7 @@ impl Backup {
 
         let (writer, backup, copied, removed_for_space) = copied?;
         backup.complete(&*writer).await?;
+        backups.check_new(&backup, &copied.contents, &*writer).await?;
         let crate::backup_dir::Backup { name, mut description } = backup;
         description.documents.clear();
         let (missing_blobs, mut pruned) = (copied.lost.missing, PruneResult::default());
@@ -221,7 +238,7 @@ impl Backup {
                 std::future::pending().await
             };
             pruned = tokio::select! {
-                pruned = attempt.prune(&*writer, self.keep, true, 0) => pruned,
+                pruned = attempt.prune(&*writer, self, true, 0) => pruned,
                 never = keep_hold => never,
             };
         }
@@ -271,7 +288,9 @@ impl Backup {
                         ", or run it again with a lower --keep, which deletes older backups if that frees enough"
                     }
                 };
-                format!("The backup is unfinished. {add}{or_else}.")
+                let is_restored = copier.is_restored && !self.prune_other_clusters;
+                let others = " The original cluster's backups are deleted only with --prune-other-clusters.";
+                format!("The backup is unfinished. {add}{or_else}.{}", if is_restored { others } else { "" })
             }
             _ => "The backup is unfinished, and earlier ones are intact. Run it again to resume.".to_owned(),
         };
@@ -284,12 +303,20 @@ impl Attempt<'_> {
     async fn prune(
         &self,
         writer: &dyn Writer,
-        keep: NonZeroUsize,
+        flags: &Backup,
         is_finished: bool,
         must_free: u64,
     ) -> PruneResult {
         let (history, attempted) = (self.begun.history.clone(), self.listed.borrow().clone());
-        let options = PruneOptions { keep: keep.get(), history, attempted, is_finished, must_free };
+        let options = PruneOptions {
+            keep: flags.keep.get(),
+            cluster: self.begun.clusters.first().copied().unwrap_or_default(),
+            includes_others: flags.prune_other_clusters,
+            history,
+            attempted,
+            is_finished,
+            must_free,
+        };
         let renewed = async || Ok(try_renew(self.client, &self.hold).await?);
         let check_lock = async || match self.begun.destination.is_none() || with_retries(renewed).await? {
             true => Ok(()),
@@ -311,7 +338,7 @@ async fn record_success(client: &Client, hold: &str) {
 
 impl Report {
     fn text(&self) -> String {
-        let PruneResult { removed, retained, unknown_files } = &self.pruned;
+        let PruneResult { removed, retained, unknown_files, other_clusters } = &self.pruned;
         let state = if self.complete { "complete" } else { "INCOMPLETE" };
         let (name, contents, copied) = (&self.name, summary(&self.description), &self.copied);
         let mut text = format!("The backup {name} is {state}: {contents}.\nCopied {copied}.");
@@ -327,6 +354,13 @@ impl Report {
         if *unknown_files > 0 {
             text +=
                 &format!("\nKept for gc.grace: {} that no backup lists.", pluralize(*unknown_files, "file"));
+        }
+        for OtherCluster { cluster_id, backups, kept_until, .. } in other_clusters {
+            text += &format!(
+                "\nKept until {kept_until}: {} of the cluster {cluster_id}. If it is gone, --prune-other-clusters ends \
+                 that early.",
+                pluralize(backups.len() as u64, "backup")
+            );
         }
         text
     }

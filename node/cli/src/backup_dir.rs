@@ -10,6 +10,7 @@ mod contents;
 mod description;
 mod prune;
 mod rollback;
+mod writers;
 
 use std::path::Path;
 use std::rc::Rc;
@@ -20,8 +21,9 @@ use trow_raft_types::{BackupId, ClusterId};
 use crate::backup_storage::{DESCRIPTIONS, Storage, Writer, file_state};
 use crate::failure::Failure;
 pub use contents::{Contents, LostBlobs};
-pub use description::{BackupDescription, FORMAT};
+pub use description::{BackupDescription, FORMAT, Lineage};
 pub use prune::{PruneOptions, PruneResult};
+pub use writers::OtherCluster;
 
 /// An error in a backup directory.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +43,14 @@ pub struct Backup {
     pub name: String,
     /// The backup's description.
     pub description: BackupDescription,
+}
+
+/// The backup to restore.
+pub struct Selected {
+    /// The backup.
+    pub backup: Backup,
+    /// Names the alternative, if two clusters write to the directory.
+    pub warning: Option<String>,
 }
 
 /// A directory of backups.
@@ -77,11 +87,38 @@ impl BackupDir {
         Ok(Backup { name: name.to_owned(), description })
     }
 
-    /// Returns the backup with this name or number, or the newest if none is given.
+    /// Returns the backups whose descriptions are readable.
+    async fn read_all(&self, names: &[String]) -> Result<Vec<Backup>, LayoutError> {
+        let mut all = Vec::new();
+        for name in names {
+            all.extend(file_state(self.read(name).await)?.ok());
+        }
+        Ok(all)
+    }
+
+    /// Returns the default among the backups `names`, of which `newest` is the last.
+    async fn select_default(&self, names: &[String], newest: Backup) -> Result<Selected, LayoutError> {
+        let all = self.read_all(names).await?;
+        let Some((chosen, Some(other))) = writers::choose(&all) else {
+            return Ok(Selected { backup: newest, warning: None });
+        };
+        let warning = format!(
+            "two clusters have written to {}. Using {}, the newest backup of the cluster {}, which appears to be the \
+             original. The cluster {} appears to be a restored copy. To use its newest backup instead, add --backup {}",
+            self.storage.path("").display(),
+            chosen.name,
+            chosen.description.cluster_id,
+            other.description.cluster_id,
+            other.name
+        );
+        Ok(Selected { backup: chosen.clone(), warning: Some(warning) })
+    }
+
+    /// Returns the backup with this name or number. The default is the newest, or of two writers, the original's.
     ///
     /// # Errors
     /// Fails if there is no such backup, or if none is given and the last run was interrupted before it was complete.
-    pub async fn select(&self, wanted: Option<&str>) -> Result<Backup, BackupError> {
+    pub async fn select(&self, wanted: Option<&str>) -> Result<Selected, BackupError> {
         let (names, unfinished, dir) =
             (self.names().await?, self.storage.unfinished().await?, self.storage.path(""));
         let dir = dir.display();
@@ -89,7 +126,7 @@ impl BackupDir {
             wanted.is_some_and(|wanted| *name == wanted || number(name) == wanted.parse().ok())
         };
         let why = match (names.iter().find(is_wanted), names.last(), wanted) {
-            (Some(name), ..) => return Ok(self.read(name).await?),
+            (Some(name), ..) => return Ok(Selected { backup: self.read(name).await?, warning: None }),
             (_, None, _) if unfinished.is_some() => format!(
                 "the only backup in {dir} was interrupted or is still running: run `trow backup` again to resume it"
             ),
@@ -102,8 +139,10 @@ impl BackupDir {
             (_, Some(last), None) => {
                 let backup = self.read(last).await?;
                 if unfinished.is_none_or(|marker| marker.backup == Some(backup.description.id)) {
-                    return Ok(backup);
+                    return Ok(self.select_default(&names, backup).await?);
                 }
+                let Selected { backup: Backup { name: last, .. }, .. } =
+                    self.select_default(&names, backup).await?;
                 format!(
                     "the last backup to {dir} was interrupted or is still running: run `trow backup` again, or use \
                      the last complete one with --backup {last}"
@@ -163,6 +202,40 @@ impl BackupDir {
         let next = earlier.last().and_then(|name| number(name)).unwrap_or(0) + 1;
         let name = format!("{next:06}-{}", description.began_at.replace(['-', ':'], ""));
         Ok(Backup { name, description })
+    }
+
+    /// Checks that no other cluster has overwritten a new backup's description, or pruned a file that it reuses. A lock
+    /// on a bucket does not reach other clusters. A backup that lacks a file is removed.
+    ///
+    /// # Errors
+    /// Fails if the backup is not intact, or that is unknown.
+    pub async fn check_new(
+        &self,
+        backup: &Backup,
+        contents: &Contents,
+        writer: &dyn Writer,
+    ) -> Result<(), Failure> {
+        let all = self.read_all(&self.names().await?).await?;
+        if all.iter().all(|other| backup.description.continues(other.description.cluster_id)) {
+            return Ok(());
+        }
+        let failed = |what: &str| {
+            Failure::Failed(format!(
+                "another cluster's backup ran at the same time, and {what}: run the backup again"
+            ))
+        };
+        if self.read(&backup.name).await?.description.id != backup.description.id {
+            return Err(failed("took this one's name"));
+        }
+        let stored = self.storage.blobs().await?;
+        for file in contents.files().filter(|file| !stored.contains_key(&file.digest)) {
+            // Some stores truncate listings.
+            if file_state(self.storage.open_blob(file).await)?.is_err() {
+                writer.remove(&format!("{}.json", backup.name)).await?;
+                return Err(failed(&format!("deleted the blob {}", file.digest)));
+            }
+        }
+        Ok(())
     }
 }
 

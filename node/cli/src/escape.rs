@@ -6,7 +6,7 @@ use trow_api_admin::text::is_deceptive;
 
 /// Escapes the characters that can control a terminal, reverse text or hide in it. Letters of all scripts are kept,
 /// except Cyrillic and Greek ones in a word with ASCII letters, where they could imitate another name.
-pub(crate) fn escape(text: &str) -> Cow<'_, str> {
+pub fn escape(text: &str) -> Cow<'_, str> {
     if text.chars().all(|c| matches!(c, ' '..='~') && c != '\\') {
         return text.into();
     }

@@ -20,7 +20,7 @@ mod connect_error;
 mod cooldown;
 mod credential_provider;
 mod delete;
-mod escape;
+pub mod escape;
 mod export;
 pub mod failure;
 mod gc;

@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use trow_api_admin::endpoints::cluster::GetStatus;
+use trow_api_admin::types::finding::{
+    POLICY_UNENFORCEABLE, REPLICATION_HELD, ROBOT_SECRETS_UNCHECKED, SSO_USERS_UNCHECKED,
+};
 use trow_api_admin::types::status::{ClusterStatus, MemberCondition, MemberRole, MemberStatus};
 use trow_raft_types::ClusterId;
 use trow_raft_types::limits::VOTERS_MAX;
@@ -49,4 +52,16 @@ fn has_switched(member: &MemberStatus, status: &ClusterStatus) -> bool {
     member.state != MemberCondition::Down
         && member.applied > Some(0)
         && (member.role == MemberRole::Voter || needs_no_vote)
+}
+
+/// Returns a step for each status warning that a restore or a recovery can cause.
+pub(crate) async fn steps_for_warnings(client: &Client) -> Vec<String> {
+    const KINDS: [&str; 4] =
+        [POLICY_UNENFORCEABLE, REPLICATION_HELD, SSO_USERS_UNCHECKED, ROBOT_SECRETS_UNCHECKED];
+    let Some(warnings) = client.call(GetStatus::default()).await.ok().and_then(|status| status.warnings)
+    else {
+        return vec!["Check `trow cluster status` and `trow replication status` for warnings.".to_owned()];
+    };
+    let caused = warnings.iter().filter(|warning| KINDS.contains(&&*warning.kind));
+    caused.map(|warning| format!("Warning: {}.", warning.with_action())).collect()
 }

@@ -55,9 +55,10 @@ impl Recover {
         }
         note(&plan(&planned));
         let done = block_on(async {
-            let done = self.request(&client, false).await?;
+            let mut done = self.request(&client, false).await?;
             if let Some(cluster) = done.cluster_id {
                 new_cluster::wait(&client, cluster, &done.survivors).await?;
+                done.pending.extend(new_cluster::steps_for_warnings(&client).await);
             }
             Ok(RecoveryResponse { missing: done.missing.or(planned.missing), ..done })
         })?;
@@ -82,6 +83,7 @@ impl Recover {
 
 fn plan(plan: &RecoveryResponse) -> String {
     let RecoveryResponse { source, log_id, no_quorum_since, .. } = plan;
+    let until = plan.complete_until.as_ref().map(|time| format!(" ({time})")).unwrap_or_default();
     let (survivors, lost) = (plan.survivors.join(", "), plan.lost.join(", "));
     let corrupt: String = plan
         .corrupt
@@ -95,8 +97,9 @@ fn plan(plan: &RecoveryResponse) -> String {
         .collect();
     format!(
         "Reachable: {survivors}. Unreachable: {lost}.\n{corrupt}{source} has the newest metadata: it has every \
-         change up to log entry {log_id}, and has had no quorum since {no_quorum_since}.\nLater changes on other \
-         nodes may be lost: new images and tags would disappear, and deleted ones would reappear.{incomplete}"
+         change up to log entry {log_id}{until}, and has had no quorum since {no_quorum_since}.\nLater changes on other \
+         nodes may be lost: new images and tags would disappear, deleted ones would reappear, and revoked \
+         credentials would work again.{incomplete}"
     )
 }
 

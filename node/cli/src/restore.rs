@@ -3,13 +3,15 @@
 //! The files in a directory are verified before the cluster is changed. Those in a bucket are read only once, so they
 //! are verified while they are pushed. The backup is not modified.
 
+mod existing;
+mod report;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
 use indicatif::ProgressBar;
 use reqwest::Body;
-use serde::Serialize;
 use tokio::time::{Instant, sleep};
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::backup::{
@@ -19,13 +21,13 @@ use trow_api_admin::endpoints::cluster::GetStatus;
 use trow_api_admin::endpoints::policy::{GetImagePolicy, SetImagePolicy};
 use trow_api_admin::text::pluralize;
 use trow_api_admin::types::backup::RestoreStatus;
-use trow_api_admin::types::finding::{ROBOT_SECRETS_UNCHECKED, SSO_USERS_UNCHECKED};
+use trow_api_admin::types::recovery::steps_to_repeat;
 use trow_api_admin::types::status::{ClusterStatus, MemberCondition};
 use trow_layout::{Blob, LayoutError};
+use trow_raft_types::command::DISMISS_LEVEL;
 use trow_raft_types::name::STAGING_REPO;
-use trow_raft_types::{ClusterId, Digest, RepoName};
+use trow_raft_types::{ClusterId, RepoName};
 
-use super::backup::summary;
 use super::client::registry::{Login, with_retries};
 use super::client::{Client, ClientError, block_on};
 use super::common::Common;
@@ -34,8 +36,9 @@ use super::new_cluster;
 use super::output::note;
 use super::spinner::spinner;
 use super::transfer::{concurrently, progress, with_outcome};
-use crate::backup_dir::{Backup, BackupDescription, BackupDir, Contents, LostBlobs};
+use crate::backup_dir::{BackupDescription, BackupDir, Contents, LostBlobs};
 use crate::backup_storage::{BucketOptions, Location, Storage, file_state};
+use report::Report;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -47,6 +50,9 @@ Examples:
 
 Start a new cluster of any size first, and point --server at one of its nodes. The cluster rejects pushes until the \
 restore finishes. If the restore is interrupted, run it again to resume. See docs/operations/backup.md.
+
+The backup's policies and accounts replace the new cluster's. If it has any, the command lists them first, and asks on \
+a terminal.
 
 Exit code 4 means that blobs were missing from the backup or skipped with --skip-corrupt. Everything else is \
 restored, and `trow lost list` shows the images that cannot be pulled.";
@@ -70,7 +76,7 @@ pub struct Restore {
     /// Backup directory or s3://BUCKET/PREFIX written by `trow backup`
     #[arg(required_unless_present = "cancel", value_parser = Location::parser())]
     dir: Option<Location>,
-    /// Name or number of the backup to restore [default: the newest]
+    /// Name or number of the backup to restore [default: the newest; of two clusters, the original's]
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
     /// Only verify the backup's files; no server is needed
@@ -79,57 +85,19 @@ pub struct Restore {
     /// Skip corrupt or missing blobs; the affected images must be pushed again
     #[arg(long = "skip-corrupt", alias = "without-damaged", conflicts_with = "check")]
     without_damaged: bool,
+    /// Keep the new cluster's policies and accounts, in place of the backup's with the same names
+    #[arg(long, conflicts_with = "check")]
+    keep_existing: bool,
+    /// Replace the new cluster's policies and accounts without asking
+    #[arg(long, short, conflicts_with = "check")]
+    yes: bool,
     /// Abort an interrupted restore, so that the cluster accepts pushes again
-    #[arg(long, conflicts_with_all = ["dir", "backup", "check", "without_damaged"])]
+    #[arg(long, conflicts_with_all = ["dir", "backup", "check", "without_damaged", "keep_existing", "yes"])]
     cancel: bool,
     #[command(flatten)]
     bucket: BucketOptions,
     #[command(flatten)]
     common: Common,
-}
-
-/// The result of a restore or a check.
-#[derive(Serialize)]
-struct Report {
-    name: String,
-    backup: BackupDescription,
-    /// The ID of the restored cluster. Null after a check.
-    cluster_id: Option<ClusterId>,
-    /// The corrupt blobs that were skipped.
-    damaged: Vec<Digest>,
-    /// The referenced blobs that the cluster had lost before the backup.
-    missing_blobs: Vec<Digest>,
-    /// Whether no blob was skipped or missing. Null if an earlier run had finished the restore.
-    complete: Option<bool>,
-    /// Whether an earlier run had finished the restore, so that this one changed nothing.
-    was_restored_before: bool,
-}
-
-impl Report {
-    fn text(&self) -> String {
-        let (name, contents) = (&self.name, summary(&self.backup));
-        let lacking = [(&self.damaged, "corrupt blob"), (&self.missing_blobs, "lost blob")];
-        let lacking = lacking.iter().filter(|(blobs, _)| !blobs.is_empty());
-        let lacking: Vec<String> = lacking.map(|(blobs, what)| pluralize(blobs.len() as u64, what)).collect();
-        match (self.cluster_id, lacking.join(" and ").as_str()) {
-            _ if self.was_restored_before => format!(
-                "This cluster was already restored from the backup {name}; nothing was changed. Use `trow import` \
-                 to recover images that were deleted since."
-            ),
-            (None, "") => format!("The backup {name} is intact: {contents}."),
-            (None, lacking) => {
-                format!("The backup {name} is INCOMPLETE: it lacks {lacking}, and has {contents}.")
-            }
-            (Some(cluster), "") => {
-                format!("The backup {name} is restored, as cluster {cluster}: {contents}.")
-            }
-            (Some(cluster), lacking) => {
-                format!(
-                    "The restore is INCOMPLETE: the backup {name} is restored without {lacking}, as cluster {cluster}."
-                )
-            }
-        }
-    }
 }
 
 impl Restore {
@@ -158,18 +126,10 @@ impl Restore {
 
     async fn restore(&self, dir: &Location) -> Result<Report, Failure> {
         let (backups, unchanged) = (BackupDir { storage: dir.open(&self.bucket)? }, with_outcome(UNCHANGED));
-        let Backup { name, description } =
-            backups.select(self.backup.as_deref()).await.map_err(|why| unchanged(why.into()))?;
-        let (storage, id) = (&*backups.storage, description.id.to_string());
-        let mut report = Report {
-            name,
-            backup: description,
-            cluster_id: None,
-            damaged: Vec::new(),
-            missing_blobs: Vec::new(),
-            complete: None,
-            was_restored_before: false,
-        };
+        let selected = backups.select(self.backup.as_deref()).await.map_err(|why| unchanged(why.into()))?;
+        selected.warning.iter().for_each(|warning| note(&format_args!("warning: {warning}")));
+        let mut report = Report::new(selected.backup);
+        let (storage, id) = (&*backups.storage, report.backup.id.to_string());
         if self.check {
             return self.intact_blobs(storage, true, &mut report).await.map(|_| report);
         }
@@ -177,10 +137,17 @@ impl Restore {
         // Check this before reading the files, which may take hours.
         let looked = client.call(GetRestore { id }).await.map_err(|why| unchanged(why.into()))?;
         if let RestoreStatus::Done { cluster_id } = looked {
-            return Ok(Report { cluster_id: Some(cluster_id), was_restored_before: true, ..report });
+            let pending = pending_steps(&client, &report).await;
+            return Ok(Report { cluster_id: Some(cluster_id), was_restored_before: true, pending, ..report });
+        }
+        if looked != RestoreStatus::NoCluster {
+            self.check_existing(&client, &report.backup).await.map_err(&unchanged)?;
         }
         let blobs = self.intact_blobs(storage, !dir.is_bucket(), &mut report).await.map_err(&unchanged)?;
         begin(&client, &report.backup).await?;
+        // The cluster accepts no further changes, so this list is final.
+        let own = existing::find(&client, &report.backup).await.map_err(with_outcome(UNFINISHED))?;
+        *if self.keep_existing { &mut report.kept } else { &mut report.replaced } = own.unwrap_or_default();
         let corrupt = self.push(storage, blobs).await.map_err(with_outcome(UNFINISHED))?;
         self.reject_corrupt(&corrupt, &report).map_err(with_outcome(UNFINISHED))?;
         report.damaged.extend(corrupt.keys().map(|blob| blob.digest));
@@ -188,7 +155,8 @@ impl Restore {
         let status: ClusterStatus = with_retries(async || Ok(client.call(GetStatus::default()).await?))
             .await
             .map_err(with_outcome(UNFINISHED))?;
-        let cluster = finish(&client, storage, &report).await.map_err(with_outcome(UNFINISHED))?;
+        let cluster =
+            finish(&client, storage, &report, self.keep_existing).await.map_err(with_outcome(UNFINISHED))?;
         let up: Vec<String> = status
             .members
             .into_iter()
@@ -196,8 +164,16 @@ impl Restore {
             .map(|member| member.name)
             .collect();
         new_cluster::wait(&client, cluster, &up).await?;
-        warn_about_unchecked_users(&client).await;
-        Ok(Report { cluster_id: Some(cluster), ..report })
+        Ok(Report { cluster_id: Some(cluster), pending: pending_steps(&client, &report).await, ..report })
+    }
+
+    async fn check_existing(&self, client: &Client, backup: &BackupDescription) -> Result<(), Failure> {
+        if !self.keep_existing {
+            return existing::confirm(client, backup, self.yes).await;
+        }
+        let unsupported =
+            |why| format!("failed to list what to keep: {why}. If the server is older, upgrade it");
+        existing::find(client, backup).await?.map(drop).map_err(|why| Failure::Failed(unsupported(why)))
     }
 
     /// Checks all files, and returns the intact blobs. Without `read_all`, only their sizes are checked.
@@ -208,6 +184,7 @@ impl Restore {
         report: &mut Report,
     ) -> Result<Vec<Blob>, Failure> {
         let contents = Contents::read(storage, report.backup.metadata).await?;
+        report.has_cached_images = contents.has_cached_images;
         let LostBlobs { found, missing } = contents.find_lost(storage).await?;
         let files: Vec<Blob> = contents.files().collect();
         let damaged =
@@ -304,26 +281,33 @@ async fn ensure_policy(client: &Client, policy: &str) -> Result<(), Failure> {
     }
 }
 
-async fn finish(client: &Client, storage: &dyn Storage, report: &Report) -> Result<ClusterId, Failure> {
+async fn finish(
+    client: &Client,
+    storage: &dyn Storage,
+    report: &Report,
+    keep_existing: bool,
+) -> Result<ClusterId, Failure> {
     let _at_work = spinner("metadata".to_owned());
     let rows = Body::wrap_stream(storage.open_blob(report.backup.metadata).await?);
-    let request = FinishRestore { id: report.backup.id.to_string(), may_lack: report.damaged.len() };
+    let request =
+        FinishRestore { id: report.backup.id.to_string(), may_lack: report.damaged.len(), keep_existing };
     match client.call_and_wait(Call::streamed(request), Some(rows)).await? {
         RestoreStatus::Done { cluster_id } => Ok(cluster_id),
         other => Err(Failure::Failed(format!("invalid response from the server: {other:?}"))),
     }
 }
 
-/// Backups have no refresh tokens, so someone who has left since the backup has access again.
-async fn warn_about_unchecked_users(client: &Client) {
-    let warnings = client.call(GetStatus::default()).await.ok().and_then(|status| status.warnings);
-    for warning in warnings
-        .iter()
-        .flatten()
-        .filter(|warning| [SSO_USERS_UNCHECKED, ROBOT_SECRETS_UNCHECKED].contains(&&*warning.kind))
-    {
-        note(&format!("warning: {}", warning.with_action()));
+async fn pending_steps(client: &Client, report: &Report) -> Vec<String> {
+    let mut steps = steps_to_repeat(&report.backup.began_at);
+    if report.backup.level < DISMISS_LEVEL && report.has_cached_images {
+        steps.push(
+            "This backup does not record which cached images are private. Configure the upstreams' credentials as before, \
+             or remove those images with `trow cache purge`."
+                .to_owned(),
+        );
     }
+    steps.extend(new_cluster::steps_for_warnings(client).await);
+    steps
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use trow_api_spec::UpstreamName;
 use trow_raft_consensus::Job;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::{SCAN_LEVEL, SYSTEM};
-use trow_raft_types::{Digest, RecordChange, RecordClass, RecordKind, RepoName};
+use trow_raft_types::{Digest, RecordChange, RecordClass, RecordKind, RecordName, RepoName};
 
 use crate::{ScanError, Scans};
 
@@ -34,7 +34,7 @@ pub(crate) struct Pulled {}
 
 impl Record for Pulled {
     const KIND: RecordKind =
-        RecordKind { name: "scan-pulled", class: RecordClass::ClusterLocal, limit: 500_000 };
+        RecordKind { name: RecordName::ScanPulled, class: RecordClass::ClusterLocal, limit: 500_000 };
 }
 
 impl Pulled {

@@ -5,7 +5,7 @@ use trow_api_admin::types::scan::worker::{ScanInProgress, WorkerState};
 use trow_api_oci::records::{Record, UnknownFields};
 use trow_api_policy::vulnerability::{Counts, Gap};
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{Digest, RecordClass, RecordKind, RepoName};
+use trow_raft_types::{Digest, RecordClass, RecordKind, RecordName, RepoName};
 
 use crate::artifact;
 
@@ -106,7 +106,8 @@ pub(crate) struct Failure {
 }
 
 impl Record for ScanResult {
-    const KIND: RecordKind = RecordKind { name: "scan-result", class: RecordClass::BackedUp, limit: 50_000 };
+    const KIND: RecordKind =
+        RecordKind { name: RecordName::ScanResult, class: RecordClass::BackedUp, limit: 50_000 };
 }
 
 impl ScanResult {
@@ -191,7 +192,7 @@ pub(crate) struct ScanRequest {
 
 impl Record for ScanRequest {
     const KIND: RecordKind =
-        RecordKind { name: "scan-request", class: RecordClass::ClusterLocal, limit: 1000 };
+        RecordKind { name: RecordName::ScanRequest, class: RecordClass::ClusterLocal, limit: 1000 };
 }
 
 impl ScanRequest {
@@ -221,7 +222,8 @@ pub(crate) struct Worker {
 }
 
 impl Record for Worker {
-    const KIND: RecordKind = RecordKind { name: "scan-worker", class: RecordClass::ClusterLocal, limit: 1 };
+    const KIND: RecordKind =
+        RecordKind { name: RecordName::ScanWorker, class: RecordClass::ClusterLocal, limit: 1 };
 }
 
 impl Worker {

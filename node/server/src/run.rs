@@ -128,6 +128,7 @@ async fn run_once(
     let trail = audit::open(config, &disk).await?;
     let cluster = cluster::open(config, &disk, me, &api.auth, trail, &health, planted).await?;
     let registries = upstreams::open(config, sources, &closing, &mut tasks);
+    registries.credential_history().add_recorded(&cluster.metadata.local(), cluster.metadata.id())?;
     api.prefixes = registries.prefixes();
     let namespaces = namespace_labels::source(kubernetes, &cluster);
     let (content, upkeep) =

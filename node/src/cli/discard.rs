@@ -17,7 +17,7 @@ Examples:
   kubectl exec trow-1 -- trow discard /data/raft.before
 
 Run it on the node, which may keep running. It cannot be undone, so run `trow salvage` and
-`trow import` first. See docs/operations/lost-quorum.md.";
+follow its output first. See docs/operations/lost-quorum.md.";
 
 /// `trow discard`.
 #[derive(Debug, Args)]

@@ -1,17 +1,19 @@
 //! `trow salvage`: extracts images from a node's disk into an OCI image layout, without a running cluster.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::Args;
 use trow_api_admin::text::pluralize;
 use trow_cli::client::block_on;
+use trow_cli::escape::escape;
 use trow_cli::failure::Failure;
 use trow_cli::output::{Output, note, print_json, print_line};
 use trow_cluster::previous::{Comparison, Summary};
 use trow_layout::{Layout, LayoutWriter};
 use trow_raft_consensus::metadata::SavedMetadata;
 
+use crate::salvage::omitted::{self, Omitted};
 use crate::salvage::{self, Salvaged};
 
 const EXAMPLES: &str = "\
@@ -45,13 +47,26 @@ pub struct Salvage {
     output: Output,
 }
 
+/// The maximum number of names listed for one kind of state. The JSON output has all.
+const LISTED_MAX: usize = 20;
+
+/// The part of the metadata that is salvaged.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Everything,
+    /// The changes after a recovery point.
+    Unrecovered,
+    /// The cluster has all its changes.
+    Nothing,
+}
+
 impl Salvage {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let salvaged =
+        let (salvaged, scope) =
             block_on(async { self.write().await.map_err(|error| Failure::Failed(format!("{error:#}"))) })?;
         let printed = match self.output {
             Output::Json => print_json(&salvaged),
-            Output::Table => print_line(&self.text(&salvaged)),
+            Output::Table => print_line(&self.text(&salvaged, scope)),
         };
         if salvaged.incomplete.is_empty() {
             return printed;
@@ -60,7 +75,7 @@ impl Salvage {
         Err(Failure::Failed(why.to_owned()).after(printed))
     }
 
-    async fn write(&self) -> anyhow::Result<Salvaged> {
+    async fn write(&self) -> anyhow::Result<(Salvaged, Scope)> {
         let source = self.metadata.display();
         anyhow::ensure!(
             self.metadata.join("state").is_dir(),
@@ -69,10 +84,14 @@ impl Salvage {
         if let Some(missing) = self.blobs.iter().find(|dir| !dir.join("blobs").is_dir()) {
             anyhow::bail!("--blobs: {} is neither a data directory nor an image layout", missing.display());
         }
-        let after = match Summary::read(&self.metadata).ok().flatten().filter(|_| !self.all) {
-            Some(Summary { comparison: Some(Comparison::Diverged(divergence)), .. }) => divergence.after,
-            Some(Summary { comparison: Some(Comparison::Contained), history, .. }) => history.end.index,
-            _ => 0,
+        let (after, scope) = match Summary::read(&self.metadata).ok().flatten().filter(|_| !self.all) {
+            Some(Summary { comparison: Some(Comparison::Diverged(divergence)), .. }) => {
+                (divergence.after, Scope::Unrecovered)
+            }
+            Some(Summary { comparison: Some(Comparison::Contained), history, .. }) => {
+                (history.end.index, Scope::Nothing)
+            }
+            _ => (0, Scope::Everything),
         };
         let own_marker = self.dir.join(salvage::MARKER);
         anyhow::ensure!(
@@ -93,42 +112,95 @@ impl Salvage {
         let data_dir = self.metadata.canonicalize()?.parent().map(PathBuf::from);
         let stores: Vec<PathBuf> = data_dir.into_iter().chain(self.blobs.iter().cloned()).collect();
         let policies = salvage::write_policies(&saved.view, after, &self.dir)?;
-        Ok(Salvaged { policies, ..salvage::write(&saved.view, after, &stores, &writer)? })
+        let trust_roots = salvage::write_trust_roots(&saved.view, after, &self.dir)?;
+        let mut not_salvaged = match scope {
+            Scope::Nothing => Vec::new(),
+            _ => omitted::list(&saved.view, after)?,
+        };
+        if scope != Scope::Nothing {
+            not_salvaged.insert(0, omitted::revocations());
+        }
+        let images = salvage::write(&saved.view, after, &stores, &writer)?;
+        Ok((Salvaged { policies, trust_roots, not_salvaged, ..images }, scope))
     }
 
-    fn text(&self, Salvaged { images, incomplete, policies }: &Salvaged) -> String {
+    fn text(&self, salvaged: &Salvaged, scope: Scope) -> String {
+        let Salvaged { images, incomplete, policies, not_salvaged, .. } = salvaged;
         let list = |names: &[String]| names.iter().map(|name| format!("\n  {name}")).collect::<String>();
-        let mut text = String::new();
-        let set = policies.iter().filter(|(command, _)| **command != "replication");
-        let set: Vec<_> =
-            set.map(|(command, file)| format!("trow {command} set {}", file.display())).collect();
-        if !set.is_empty() {
-            text = format!(
-                "Review and set these policies before the import. Without its access policy, a new registry may let \
-                 anyone pull.{}\nRobot accounts are not salvaged: create them again.\n",
-                list(&set)
-            );
-        }
-        if let Some(file) = policies.get("replication") {
-            text += &format!(
-                "The replication policy is in {}, but its rules' progress and record of deletions are not salvaged. If \
-                 you set it again, every rule starts over, even a finished one, and copies deleted and purged images.\n",
-                file.display()
-            );
-        }
-        text += &match images.len() as u64 {
+        let mut parts = vec![match images.len() as u64 {
             0 if incomplete.is_empty() => "There are no images to salvage.".to_owned(),
             0 => "No image is complete.".to_owned(),
-            count => format!(
-                "Wrote {} to {dir}:{}\nPush them with `trow import {dir}`. It moves these tags if they exist.",
-                pluralize(count, "image"),
-                list(images),
-                dir = self.dir.display()
-            ),
-        };
+            count => {
+                format!("Wrote {} to {}:{}", pluralize(count, "image"), self.dir.display(), list(images))
+            }
+        }];
         if !incomplete.is_empty() {
-            text += &format!("\nLeft out, because blobs are missing or corrupt:{}", list(incomplete));
+            parts.push(format!("Left out, because blobs are missing or corrupt:{}", list(incomplete)));
         }
-        text
+        let commands = self.commands(salvaged);
+        if !commands.is_empty() {
+            let mut text =
+                format!("Review the files, and run these commands in this order:{}", list(&commands));
+            if policies.contains_key("access") {
+                text += "\nWithout its access policy, a new registry may let anyone pull.";
+            }
+            if !images.is_empty() {
+                text += "\nThe import moves the listed tags if they exist.";
+            }
+            parts.push(text);
+        }
+        if let Some(file) = policies.get("replication") {
+            parts.push(format!(
+                "The replication policy is in {}. If you set it in a new cluster, every rule starts over, even a finished \
+                 one, and copies deleted and purged images.",
+                file.display()
+            ));
+        }
+        let heading = match scope {
+            Scope::Everything => "NOT SALVAGED:",
+            _ => "NOT SALVAGED, as far as they changed after the recovery point:",
+        };
+        if !not_salvaged.is_empty() {
+            parts.push(format!("{heading}{}", not_salvaged.iter().map(describe).collect::<String>()));
+        }
+        parts.join("\n\n")
+    }
+
+    /// The image policy may name a trust root. The retention policy is last, because its quotas could stop the import.
+    fn commands(&self, Salvaged { images, policies, trust_roots, .. }: &Salvaged) -> Vec<String> {
+        let set = |kind| policies.get(kind).map(|file| format!("trow {kind} set {}", quoted(file)));
+        let roots = trust_roots
+            .iter()
+            .map(|(name, file)| format!("trow trust-root import {} {}", escape(name), quoted(file)));
+        let import = (!images.is_empty()).then(|| format!("trow import {}", quoted(&self.dir)));
+        set("access")
+            .into_iter()
+            .chain(roots)
+            .chain(set("policy"))
+            .chain(import)
+            .chain(set("retention"))
+            .collect()
+    }
+}
+
+fn describe(Omitted { text, names, .. }: &Omitted) -> String {
+    let listed: String =
+        names.iter().take(LISTED_MAX).map(|name| format!("\n      {}", escape(name))).collect();
+    match names.len() {
+        0 => format!("\n  - {text}."),
+        1..=LISTED_MAX => format!("\n  - {text}:{listed}"),
+        all => format!(
+            "\n  - {text}:{listed}\n      and {} more: use --output json to list all",
+            all - LISTED_MAX
+        ),
+    }
+}
+
+/// Formats a path as one word of a shell command.
+fn quoted(path: &Path) -> String {
+    let text = path.display().to_string();
+    match text.chars().all(|c| c.is_alphanumeric() || "/._-+:".contains(c)) {
+        true => text,
+        false => format!("'{}'", text.replace('\'', r"'\''")),
     }
 }

@@ -51,6 +51,17 @@ pub(crate) async fn last_change(log: &LogStore) -> io::Result<LogEnd> {
     Ok(position(log.get_log_state().await?.last_purged_log_id))
 }
 
+/// Returns the earliest proposal time of the last few entries up to `index`, because the proposers' clocks may differ.
+pub(crate) async fn time_of(log: &LogStore, index: u64) -> io::Result<Option<u64>> {
+    let (mut log, mut times) = (log.clone(), Vec::new());
+    let first =
+        index.saturating_sub(WINDOW).max(position(log.get_log_state().await?.last_purged_log_id).index) + 1;
+    for entry in log.try_get_log_entries(first.min(index + 1)..index + 1).await? {
+        times.extend(envelope(&entry)?.map(|envelope| envelope.now).filter(|now| *now > 0));
+    }
+    Ok(times.into_iter().rev().take(3).min())
+}
+
 /// Returns the index and the document of each image policy in the entries after `applied`, oldest first.
 pub(crate) async fn policies(log: &LogStore, applied: u64) -> io::Result<Vec<(u64, Bytes)>> {
     let mut log = log.clone();

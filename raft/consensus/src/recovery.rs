@@ -16,7 +16,7 @@ use trow_raft_state::backup::BackupReadError;
 use trow_raft_state::lineage::Ancestor;
 use trow_raft_state::successor::{self, Losses, SuccessorBootstrap};
 use trow_raft_state::{Import, ImportError, State, StateError, View};
-use trow_raft_types::{BackupId, ClusterId, Digest, NodeId, PartitionId, Planted, TokenSeed, clock};
+use trow_raft_types::{BackupId, ClusterId, Command, Digest, NodeId, PartitionId, Planted, TokenSeed, clock};
 
 use crate::log_store::LogStore;
 use crate::proto::raft as pb;
@@ -45,6 +45,9 @@ pub enum SuccessorError {
         /// The cluster's feature level.
         cluster: u32,
     },
+    /// The cluster's own configuration does not fit beside the backup's.
+    #[error("failed to keep this cluster's policies and accounts: {0}. Restore without --keep-existing")]
+    Keep(String),
     /// This node is not a member, so it cannot start a successor cluster.
     #[error("this node is not a cluster member")]
     NotMember,
@@ -136,6 +139,7 @@ impl Draft {
         backup: BackupId,
         nodes: &View,
         may_lack: usize,
+        changes: impl FnOnce(&View, &View) -> Result<Vec<Command>, SuccessorError>,
     ) -> Result<PreparedState, SuccessorError> {
         let view = self.state.view()?;
         if view.level()? > nodes.level()? {
@@ -153,8 +157,12 @@ impl Draft {
             return Err(SuccessorError::BlobMissing(*digest));
         }
         let (beginning, first) = begin(me, &view, nodes, nodes.applied()?, |_| true)?;
+        let changes = changes(&view, nodes)?;
         drop(view);
-        successor::restore(&self.state, &beginning, backup, nodes, &lost)?;
+        if let Some(rejection) = successor::restore(&self.state, &beginning, backup, nodes, &lost, &changes)?
+        {
+            return Err(SuccessorError::Keep(rejection.to_string()));
+        }
         self.close(beginning.cluster, first)
     }
 

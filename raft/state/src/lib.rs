@@ -40,6 +40,7 @@ pub mod successor;
 #[cfg(test)]
 mod tests;
 mod token_seed;
+pub mod unsalvaged;
 mod valid;
 mod versions;
 mod view;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 pub use super::apply::successor::Losses;
 pub use super::apply::successor::SuccessorBootstrap;
 use crate::apply::successor;
-use trow_raft_types::{BackupId, Digest};
+use trow_raft_types::{BackupId, Command, Digest, Rejection};
 
 use crate::hash::COMPARE_INTERVAL;
 use crate::overlay::Overlay;
@@ -25,24 +25,26 @@ pub fn recover(copy: &State, beginning: &SuccessorBootstrap, losses: &Losses) ->
 }
 
 /// Durably converts a backup's metadata into the initial metadata of a new cluster with the members of `nodes`.
+/// If one of the additional `changes` is rejected, it returns why, and the copy is unusable.
 pub fn restore(
     copy: &State,
     beginning: &SuccessorBootstrap,
     backup: BackupId,
     nodes: &View,
     lost: &[Digest],
-) -> Result<(), StateError> {
-    edit(copy, |writer| successor::restore(writer, beginning, backup, nodes, lost))
+    changes: &[Command],
+) -> Result<Option<Rejection>, StateError> {
+    edit(copy, |writer| successor::restore(writer, beginning, backup, nodes, lost, changes))
 }
 
-fn edit(
+fn edit<T>(
     copy: &State,
-    change: impl FnOnce(&mut Writer<'_>) -> Result<(), StateError>,
-) -> Result<(), StateError> {
+    change: impl FnOnce(&mut Writer<'_>) -> Result<T, StateError>,
+) -> Result<T, StateError> {
     let mut writer = Writer::open(copy.overlay(), &copy.versions, 0)?;
-    change(&mut writer)?;
+    let result = change(&mut writer)?;
     copy.publish(writer.finish()?);
-    copy.checkpoint().map(drop)
+    copy.checkpoint().map(|_| result)
 }
 
 /// Returns a view with only the rows of `view` that belong in a backup. The store is not modified.

@@ -3,9 +3,12 @@
 //! A record maps a kind and a key to a revision and a value. The metadata store never parses values. By convention
 //! they are JSON objects, whose readers default missing fields and whose writers preserve unknown ones.
 
+mod name;
+
 use bytes::Bytes;
 
 use crate::limits::{RECORD_KEY_MAX, RECORD_KIND_MAX, RECORD_VALUE_MAX};
+pub use name::RecordName;
 
 /// Whether backups include a kind of record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,8 +22,8 @@ pub enum RecordClass {
 /// The definition of a kind of record.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordKind {
-    /// The name, such as `sso-user`. It is stored, so it must never change.
-    pub name: &'static str,
+    /// The name.
+    pub name: RecordName,
     /// Whether backups include the records.
     pub class: RecordClass,
     /// The maximum number of records.
@@ -65,7 +68,7 @@ impl RecordKind {
     /// Returns the change that replaces revision `base` of a record with `value`.
     pub fn change(self, key: &str, base: u64, value: Option<Bytes>) -> RecordChange {
         let RecordKind { name, class, limit } = self;
-        RecordChange { kind: name.to_owned(), class, limit, key: key.to_owned(), base, value }
+        RecordChange { kind: name.as_str().to_owned(), class, limit, key: key.to_owned(), base, value }
     }
 }
 

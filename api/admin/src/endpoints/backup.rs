@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Access, Binary, Empty, Json, endpoint};
-use crate::types::backup::{BackupHoldList, BeginBackupResponse, RestoreStatus};
+use crate::types::backup::{BackupHoldList, BeginBackupResponse, ExistingConfiguration, RestoreStatus};
 use crate::types::recovery::{RecoveryRequest, RecoveryResponse};
 
 /// Starts a backup.
@@ -76,6 +76,11 @@ pub struct GetRestore {
 }
 endpoint!(GetRestore: GET "restore/{id}", Access::ADMIN, Empty => Json<RestoreStatus>);
 
+/// Lists the policies and accounts that a restore would replace.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct GetExistingConfiguration {}
+endpoint!(GetExistingConfiguration: GET "restore", Access::ADMIN, Empty => Json<ExistingConfiguration>);
+
 /// Starts a restore.
 ///
 /// The client then pushes the blobs to the repository `trow-restore`.
@@ -95,6 +100,9 @@ pub struct FinishRestore {
     /// The number of blobs that may be missing because they are corrupt in the backup.
     #[serde(default)]
     pub may_lack: usize,
+    /// Keep the objects that `GET restore` lists, in place of the backup's with the same names.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_existing: bool,
 }
 endpoint!(FinishRestore: PUT "restore/{id}", Access::ADMIN, Binary => Json<RestoreStatus>);
 

@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use trow_raft_types::{BackupId, ClusterId};
+use trow_raft_types::{BackupId, ClusterId, Digest};
 
 /// The response to `POST backups`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -50,10 +50,44 @@ pub struct ClusterHistory {
     pub replaced: Vec<(ClusterId, u64)>,
     /// The backup that the cluster was restored from.
     pub restored_from: Option<BackupId>,
+    /// The cluster that wrote that backup.
+    #[serde(default)]
+    pub source_cluster: Option<ClusterId>,
+    /// The time of the last restore or recovery in Unix milliseconds, or 0 if there was none or it is unknown.
+    #[serde(default)]
+    pub began_at_ms: u64,
     /// The cluster time in milliseconds, which is independent of any wall clock.
     pub time_ms: u64,
     /// The `gc.grace` setting, in milliseconds.
     pub grace_ms: u64,
+}
+
+/// The response to `GET restore`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ExistingConfiguration {
+    /// The cluster's own policies and accounts. An image policy that an `ImagePolicy` object manages is omitted.
+    pub items: Vec<ConfigurationItem>,
+}
+
+/// A policy, an account or a similar object that a restore replaces.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ConfigurationItem {
+    /// `policy`, `robot account`, `single sign-on user`, `trust root`, `cooldown approval` or `cache pin`.
+    pub kind: String,
+    /// Its name. A policy's is `access`, `image`, `retention` or `replication`.
+    pub name: String,
+    /// The digest of a policy's text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<Digest>,
+}
+
+impl std::fmt::Display for ConfigurationItem {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.digest {
+            Some(_) => write!(f, "the {} {}", self.name, self.kind),
+            None => write!(f, "the {} {}", self.kind, self.name),
+        }
+    }
 }
 
 /// The progress of a restore.

@@ -15,6 +15,8 @@ pub const SSO_USERS_UNCHECKED: &str = "sso_users_unchecked";
 pub const ROBOT_SECRETS_UNCHECKED: &str = "robot_secrets_unchecked";
 /// The kind of warning for a replication rule that waits for approval.
 pub const REPLICATION_HELD: &str = "replication_held";
+/// The kind of warning for a policy that the cluster cannot apply as written.
+pub const POLICY_UNENFORCEABLE: &str = "policy_unenforceable";
 
 open_enum! {
     /// The severity of a finding, in ascending order.

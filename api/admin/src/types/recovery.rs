@@ -32,6 +32,9 @@ pub struct RecoveryResponse {
     /// The time since which the source has seen no quorum, in RFC 3339 format. If it restarted since, its start
     /// time.
     pub no_quorum_since: String,
+    /// The time of the entry `log_id`, or of one shortly before it, in RFC 3339 format. Null if it is unknown.
+    #[serde(default)]
+    pub complete_until: Option<String>,
     /// The content that no survivor has. Null only if the source runs a version before feature level 10 and this is
     /// not a dry run.
     pub missing: Option<MissingContent>,
@@ -86,4 +89,17 @@ pub struct LostBlob {
     pub deleted_in: BTreeSet<RepoName>,
     /// The images that reference the blob. Empty if they were deleted.
     pub images: BTreeSet<String>,
+}
+
+/// Returns what an operator must repeat after a restore or a recovery that lacks the changes `since` a time.
+pub fn steps_to_repeat(since: &str) -> Vec<String> {
+    vec![
+        format!(
+            "Repeat every revocation since {since}. Revoked tokens, blocked users, deleted robot accounts, rotated \
+             secrets, revoked approvals and deleted trust roots work again."
+        ),
+        "Repeat the changes to policies and accounts since then.".to_owned(),
+        "Repeat the pushes, deletions and purges since then. Newer images are missing, and deleted ones are back."
+            .to_owned(),
+    ]
 }

@@ -6,7 +6,7 @@ use std::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{RecordChange, RecordClass, RecordKind};
+use trow_raft_types::{RecordChange, RecordClass, RecordKind, RecordName};
 
 use super::sso_user::user_id;
 use crate::records::{Record, UnknownFields};
@@ -20,7 +20,7 @@ struct LoginsEnded {
 
 impl Record for LoginsEnded {
     const KIND: RecordKind =
-        RecordKind { name: "logins-ended", class: RecordClass::ClusterLocal, limit: 100_000 };
+        RecordKind { name: RecordName::LoginsEnded, class: RecordClass::ClusterLocal, limit: 100_000 };
 }
 
 /// Returns the change that ends a user's logins.

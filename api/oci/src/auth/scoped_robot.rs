@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use trow_api_policy::access::{ROBOT_PREFIX, Restriction, ScopedRobotCaller, Verb};
-use trow_raft_types::{Recipient, RecordClass, RecordKind};
+use trow_raft_types::{Recipient, RecordClass, RecordKind, RecordName};
 
 use crate::records::{Record, UnknownFields};
 
@@ -53,7 +53,8 @@ pub struct ScopedSecret {
 }
 
 impl Record for ScopedRobot {
-    const KIND: RecordKind = RecordKind { name: "scoped-robot", class: RecordClass::BackedUp, limit: 10_000 };
+    const KIND: RecordKind =
+        RecordKind { name: RecordName::ScopedRobot, class: RecordClass::BackedUp, limit: 10_000 };
 }
 
 impl ScopedRobot {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use trow_api_policy::access::{AccessRules, Caller, OidcCaller, OidcProvider, Permissions};
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{RecordClass, RecordKind};
+use trow_raft_types::{RecordClass, RecordKind, RecordName};
 
 use super::personal_token::PersonalToken;
 use crate::records::{Record, Stored, UnknownFields};
@@ -54,7 +54,8 @@ pub struct SsoUser {
 }
 
 impl Record for SsoUser {
-    const KIND: RecordKind = RecordKind { name: "sso-user", class: RecordClass::BackedUp, limit: USERS_MAX };
+    const KIND: RecordKind =
+        RecordKind { name: RecordName::SsoUser, class: RecordClass::BackedUp, limit: USERS_MAX };
 }
 
 /// A user's refresh token. The key is the [`user_id`].
@@ -76,7 +77,7 @@ pub struct RefreshToken {
 
 impl Record for RefreshToken {
     const KIND: RecordKind =
-        RecordKind { name: "sso-refresh", class: RecordClass::ClusterLocal, limit: USERS_MAX };
+        RecordKind { name: RecordName::SsoRefresh, class: RecordClass::ClusterLocal, limit: USERS_MAX };
 }
 
 /// Whether a user's credentials work.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use trow_raft_state::StateError;
-use trow_raft_types::{Digest, RecordClass, RecordKind};
+use trow_raft_types::{Digest, RecordClass, RecordKind, RecordName};
 
 use super::{Release, Releases};
 use crate::records::Record;
@@ -17,7 +17,8 @@ pub struct Cooldown {
 }
 
 impl Record for Cooldown {
-    const KIND: RecordKind = RecordKind { name: "cooldown", class: RecordClass::BackedUp, limit: 10_000 };
+    const KIND: RecordKind =
+        RecordKind { name: RecordName::Cooldown, class: RecordClass::BackedUp, limit: 10_000 };
 }
 
 /// A digest that a tag advanced to early, and that the upstream then stopped returning for it. The key is the tag.
@@ -30,7 +31,8 @@ pub struct Withdrawal {
 }
 
 impl Record for Withdrawal {
-    const KIND: RecordKind = RecordKind { name: "withdrawal", class: RecordClass::BackedUp, limit: 10_000 };
+    const KIND: RecordKind =
+        RecordKind { name: RecordName::Withdrawal, class: RecordClass::BackedUp, limit: 10_000 };
 }
 
 /// Docker Hub's date for a digest.
@@ -41,7 +43,8 @@ pub struct ReleaseDate {
 }
 
 impl Record for ReleaseDate {
-    const KIND: RecordKind = RecordKind { name: "release-date", class: RecordClass::BackedUp, limit: 50_000 };
+    const KIND: RecordKind =
+        RecordKind { name: RecordName::ReleaseDate, class: RecordClass::BackedUp, limit: 50_000 };
 }
 
 /// Exists once the ages of earlier versions have been converted. The key is empty.
@@ -49,7 +52,8 @@ impl Record for ReleaseDate {
 pub struct Converted {}
 
 impl Record for Converted {
-    const KIND: RecordKind = RecordKind { name: "release-format", class: RecordClass::BackedUp, limit: 1 };
+    const KIND: RecordKind =
+        RecordKind { name: RecordName::ReleaseFormat, class: RecordClass::BackedUp, limit: 1 };
 }
 
 impl Releases<'_> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trow_api_spec::UpstreamName;
-use trow_raft_types::{Digest, RecordClass, RecordKind, RepoName, Tag};
+use trow_raft_types::{Digest, RecordClass, RecordKind, RecordName, RepoName, Tag};
 
 use super::millis;
 use crate::records::{Record, UnknownFields};
@@ -34,7 +34,8 @@ pub struct Release {
 }
 
 impl Record for Release {
-    const KIND: RecordKind = RecordKind { name: "release", class: RecordClass::BackedUp, limit: 100_000 };
+    const KIND: RecordKind =
+        RecordKind { name: RecordName::Release, class: RecordClass::BackedUp, limit: 100_000 };
 }
 
 /// The digests that the upstream returned for a tag. The key is the repository and the tag.
@@ -76,7 +77,8 @@ pub struct Served {
 }
 
 impl Record for TagHistory {
-    const KIND: RecordKind = RecordKind { name: "release-tag", class: RecordClass::BackedUp, limit: 50_000 };
+    const KIND: RecordKind =
+        RecordKind { name: RecordName::ReleaseTag, class: RecordClass::BackedUp, limit: 50_000 };
 }
 
 impl TagHistory {
@@ -126,7 +128,7 @@ pub struct Kept {
 
 impl Record for Kept {
     const KIND: RecordKind =
-        RecordKind { name: "release-kept", class: RecordClass::BackedUp, limit: 100_000 };
+        RecordKind { name: RecordName::ReleaseKept, class: RecordClass::BackedUp, limit: 100_000 };
 }
 
 impl Kept {
@@ -169,7 +171,7 @@ pub struct WorkloadsListed {
 
 impl Record for WorkloadsListed {
     const KIND: RecordKind =
-        RecordKind { name: "release-workloads", class: RecordClass::ClusterLocal, limit: 1 };
+        RecordKind { name: RecordName::ReleaseWorkloads, class: RecordClass::ClusterLocal, limit: 1 };
 }
 
 /// An administrator's exemption of a digest from its cooldown.
@@ -189,5 +191,5 @@ pub struct Approval {
 
 impl Record for Approval {
     const KIND: RecordKind =
-        RecordKind { name: "cooldown-approval", class: RecordClass::BackedUp, limit: 1000 };
+        RecordKind { name: RecordName::CooldownApproval, class: RecordClass::BackedUp, limit: 1000 };
 }

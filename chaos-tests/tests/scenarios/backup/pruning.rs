@@ -10,7 +10,7 @@ use chaos_tests::wait::until;
 use serde_json::json;
 use trow_raft_types::Digest;
 
-use super::file;
+use super::{backdate, file};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_that_the_cluster_does_not_continue_and_an_unknown_file_outlast_the_grace() {
@@ -28,6 +28,7 @@ async fn a_backup_that_the_cluster_does_not_continue_and_an_unknown_file_outlast
         let without_evidence = [unknown, file(temp.path(), &only_in_second.blobs[1].0)];
 
         new.expect_exit(0, &format!("restore {dir} --backup 1")).await?;
+        [&first, &second].into_iter().try_for_each(|backup| backdate(temp.path(), backup))?;
         let third = new.json(&format!("backup {dir} --keep 1")).await?;
         let pruned = (&third["removed"], &third["retained"], &third["unknown_files"]);
         ensure!(pruned == (&json!([first["name"]]), &json!([second["name"]]), &json!(1)), "{third}");
@@ -62,6 +63,7 @@ async fn an_unreadable_backup_is_no_evidence_against_the_one_before() {
             backups.push(old.json(&format!("backup {dir}")).await?);
         }
         new.expect_exit(0, &format!("restore {dir} --backup 1")).await?;
+        backups.iter().try_for_each(|backup| backdate(temp.path(), backup))?;
         let metadata = file(temp.path(), &serde_json::from_value(backups[2]["metadata"]["digest"].clone())?);
         let intact = fs::read(&metadata)?;
         fs::write(&metadata, &intact[1..])?;

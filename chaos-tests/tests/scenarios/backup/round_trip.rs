@@ -64,9 +64,9 @@ async fn round_trip() -> Result<()> {
     new.cluster.nodes[3].start()?;
     new.cluster.healthy(WAIT_LIMIT).await?;
     new.expect_exit(0, &format!("delete shop@{} --purge", latest.digest)).await?;
-    let third = new.json(&format!("backup {} --keep 2", dir.display())).await?;
+    let third = new.json(&format!("backup {} --keep 2 --prune-other-clusters", dir.display())).await?;
     ensure!(third["removed"] == json!([first["name"]]) && file(&dir, &latest.digest).exists(), "{third}");
-    new.expect_exit(0, &format!("backup {} --keep 2", dir.display())).await?;
+    new.expect_exit(0, &format!("backup {} --keep 2 --prune-other-clusters", dir.display())).await?;
     ensure!(!file(&dir, &latest.digest).exists() && !file(&dir, &latest.blobs[1].0).exists());
     new.expect_output(0, &format!("restore {} --check --backup 3", dir.display()), "is intact").await?;
     old.done()?;

@@ -5,6 +5,7 @@ use chaos_tests::cluster::Plan;
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
 use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
+use chaos_tests::wait::until;
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -21,10 +22,14 @@ async fn images_that_a_mistaken_recovery_left_out_are_reported_and_salvaged() {
         fixture.cluster.nodes[0].signal(Signal::TERM);
         fixture.cluster.nodes[0].wait(WAIT_LIMIT)?;
         let late = push_through(&fixture, 1, "late").await?;
+        for command in [&["robot", "create", "late", "--expires", "1d"][..], &["delete", "shop:moved"]] {
+            let (code, _, why) = fixture.cluster.admin.run(&fixture.cluster.nodes[1].client, command).await?;
+            ensure!(code == 0, "{why}");
+        }
         fixture.cluster.nodes[1].kill();
         fixture.cluster.nodes[2].kill();
         start_alone(&mut fixture, 0).await?;
-        fixture.expect_exit(0, "recover --lost n2 --lost n3").await?;
+        fixture.expect_output(0, "recover --lost n2 --lost n3", "Repeat every revocation since 20").await?;
         let moved = fixture.push("shop", "moved").await?;
 
         fixture.cluster.nodes[1].start()?;
@@ -37,7 +42,19 @@ async fn images_that_a_mistaken_recovery_left_out_are_reported_and_salvaged() {
 
         lose_files(&fixture, 1, &late)?;
         let (code, salvaged, _) = salvage(&fixture, 1, "raft.before", &[]).await?;
-        ensure!(code == 1 && salvaged == json!({"images": [], "incomplete": ["shop:late"]}), "{salvaged}");
+        ensure!(
+            code == 1 && salvaged["images"] == json!([]) && salvaged["incomplete"] == json!(["shop:late"]),
+            "{salvaged}"
+        );
+        let omitted = |kind: &str| {
+            let mut all = salvaged["not_salvaged"].as_array().into_iter().flatten();
+            all.find(|omitted| omitted["kind"] == kind).map(|omitted| omitted["names"].to_string())
+        };
+        ensure!(
+            omitted("revocations").is_some() && omitted("robot_accounts").as_deref() == Some(r#"["late"]"#),
+            "{salvaged}"
+        );
+        ensure!(omitted("deletions").is_some_and(|names| names.contains("shop:moved")), "{salvaged}");
         let n3 = fixture.cluster.nodes[2].data_dir.display().to_string();
         let (code, salvaged, layout) = salvage(&fixture, 1, "raft.before", &["--blobs", &n3]).await?;
         ensure!(code == 0 && salvaged["images"] == json!(["shop:late"]), "{salvaged}");
@@ -85,6 +102,33 @@ async fn salvaging_the_only_node_saves_its_policies() {
         let text = String::from_utf8(salvage.output().await?.stdout)?;
         ensure!(text.contains("trow access set") && !text.contains("trow replication set"), "{text}");
         fixture.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_printed_commands_bring_back_images_over_their_quota_and_retention_keeps_them() {
+    scenario("salvage-commands", LIMIT, async {
+        let (mut old, new) = tokio::try_join!(TestCluster::start(Plan::of(1)), TestCluster::start(Plan::of(1)))?;
+        let images = [old.push("shop", "1").await?, old.push("shop", "2").await?];
+        let retention = "limits: [{repos: [shop], size: 1KiB}]\ndelete: [{repos: ['**'], tags: ['*'], unless: {pulled: 90d}}]";
+        old.set_policy(0, "retention", retention).await?;
+        old.cluster.nodes[0].kill();
+        let mut salvage = tokio::process::Command::new(&old.cluster.admin.program);
+        salvage.arg("salvage").arg(old.cluster.nodes[0].data_dir.join("raft")).arg(old.cluster.root().join("salvaged"));
+        let text = String::from_utf8(salvage.output().await?.stdout)?;
+        for command in text.lines().filter_map(|line| line.strip_prefix("  trow ")) {
+            new.expect_exit(0, command).await?;
+        }
+        new.push("other", "unused").await?;
+        until("only the unused image is due", WAIT_LIMIT, async || {
+            let plan = new.expect_exit(0, "retention plan").await?;
+            Ok(plan.contains("other:unused") && !plan.contains("shop:"))
+        })
+        .await?;
+        new.pulls("shop", "2", &images[1]).await?;
+        old.done()?;
+        new.done()
     })
     .await;
 }

@@ -1,9 +1,9 @@
 //! The admin routes that restore a backup, and that recover from a lost quorum.
 
 use trow_api_admin::endpoints::backup::{
-    AllowBootstrap, BeginRestore, CancelRestore, FinishRestore, GetRestore, Recover,
+    AllowBootstrap, BeginRestore, CancelRestore, FinishRestore, GetExistingConfiguration, GetRestore, Recover,
 };
-use trow_api_admin::types::backup::RestoreStatus;
+use trow_api_admin::types::backup::{ExistingConfiguration, RestoreStatus};
 use trow_api_admin::types::recovery::RecoveryResponse;
 
 use super::restore::Restore;
@@ -22,6 +22,7 @@ pub struct Recovery {
 
 pub(crate) fn routes(routes: &mut Scope<'_, Recovery>) {
     routes.add(restore_status);
+    routes.add(existing);
     routes.add(begin_restore);
     routes.add(finish_restore);
     routes.add(cancel_restore);
@@ -33,13 +34,23 @@ async fn restore_status(r: Request<GetRestore, Recovery>) -> Result<RestoreStatu
     Ok(r.state.restore.status(parsed(&r.parameters()?.id)?).await?)
 }
 
+async fn existing(
+    r: Request<GetExistingConfiguration, Recovery>,
+) -> Result<ExistingConfiguration, AdminError> {
+    Ok(r.state.restore.existing().await?)
+}
+
 async fn begin_restore(r: Request<BeginRestore, Recovery>) -> Result<RestoreStatus, AdminError> {
     r.audited_locally(("restore", "started"), r.state.restore.begin(parsed(&r.parameters()?.id)?)).await
 }
 
 async fn finish_restore(r: Request<FinishRestore, Recovery>) -> Result<RestoreStatus, AdminError> {
-    let FinishRestore { id, may_lack } = r.parameters()?;
-    r.audited_locally(("restore", "finished"), r.state.restore.finish(parsed(&id)?, may_lack, r.body())).await
+    let FinishRestore { id, may_lack, keep_existing } = r.parameters()?;
+    r.audited_locally(
+        ("restore", "finished"),
+        r.state.restore.finish(parsed(&id)?, may_lack, keep_existing, r.body()),
+    )
+    .await
 }
 
 async fn cancel_restore(r: Request<CancelRestore, Recovery>) -> Result<(), AdminError> {

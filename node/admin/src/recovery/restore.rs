@@ -12,14 +12,17 @@ use bytes::{Buf as _, Bytes};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
-use trow_api_admin::types::backup::RestoreStatus;
-use trow_raft_consensus::Metadata;
+use trow_api_admin::types::backup::{ExistingConfiguration, RestoreStatus};
+use trow_kubernetes::Origin;
+use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::View;
 use trow_raft_types::command::{BACKUP_LEVEL, RestoreStep, SYSTEM};
 use trow_raft_types::{BackupId, Command, Outcome, Rejection};
 
 use super::ClusterReplacer;
 use super::RecoveryError::{self, Refused, Unavailable};
+use super::existing::{self, Keep};
+use crate::policy::GetPolicySource;
 
 /// How long a read waits for a quorum.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,6 +37,8 @@ pub struct Restore {
     pub replacer: ClusterReplacer,
     /// Allows a bootstrap on Kubernetes, where all volumes are new.
     pub allow_bootstrap: AllowBootstrap,
+    /// Reports whether a Kubernetes object manages the image policy.
+    pub policy_source: GetPolicySource,
 }
 
 impl Restore {
@@ -58,6 +63,20 @@ impl Restore {
             ))),
             (None, _) => Ok(metadata.check_level(BACKUP_LEVEL).map(|()| RestoreStatus::Possible)?),
         }
+    }
+
+    /// Lists the policies and accounts that a restore would replace.
+    ///
+    /// # Errors
+    /// There is no quorum.
+    pub async fn existing(&self) -> Result<ExistingConfiguration, RecoveryError> {
+        let is_managed = self.is_image_policy_managed().await;
+        let view = self.replacer.metadata.read(READ_TIMEOUT).await?;
+        Ok(ExistingConfiguration { items: blocking(move || existing::list(&view, is_managed)).await? })
+    }
+
+    async fn is_image_policy_managed(&self) -> bool {
+        matches!((self.policy_source)().await, Origin::Object { .. })
     }
 
     /// Allows nodes without a cluster to bootstrap one.
@@ -90,7 +109,7 @@ impl Restore {
     }
 
     /// Replaces the cluster with one that has the metadata in `rows`. At most `may_lack` of the backup's blobs may
-    /// be missing.
+    /// be missing. With `keep_existing`, this cluster's policies and accounts take precedence over the backup's.
     ///
     /// # Errors
     /// The restore is incomplete and can be resumed.
@@ -98,14 +117,18 @@ impl Restore {
         &self,
         backup: BackupId,
         may_lack: usize,
+        keep_existing: bool,
         rows: Body,
     ) -> Result<RestoreStatus, RecoveryError> {
         let metadata = self.replacer.metadata.clone();
         if !metadata.read(READ_TIMEOUT).await?.is_restoring()? {
             return Err(rejection_error(&metadata.local(), &Rejection::NotFound));
         }
+        let keep = Keep { everything: keep_existing, image_policy: self.is_image_policy_managed().await };
+        let changes = move |backup: &View, cluster: &View| existing::changes(backup, cluster, keep);
         let write = |dir: std::path::PathBuf| async move {
-            let cluster = metadata.write_restored(&dir, backup, may_lack, BodyReader::new(rows)).await?;
+            let cluster =
+                metadata.write_restored(&dir, backup, may_lack, BodyReader::new(rows), changes).await?;
             propose_step(&metadata, RestoreStep::Finish).await.map(|()| cluster)
         };
         let cluster_id = self.replacer.replace(write).await?;

@@ -16,13 +16,13 @@ use futures::future::try_join_all;
 use http::{Request, header};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
-use trow_api_admin::types::recovery::{RecoveryRequest, RecoveryResponse};
+use trow_api_admin::types::recovery::{RecoveryRequest, RecoveryResponse, steps_to_repeat};
 use trow_blobs::peers::PeerBlobs;
 use trow_blobs::store::Store;
 use trow_cluster::call::require_peer;
 use trow_cluster::peers::HelloResponse;
 use trow_raft_consensus::metadata::{Losses, RecoveryDraft};
-use trow_raft_types::{Digest, NodeId};
+use trow_raft_types::{Digest, NodeId, clock};
 
 use super::RecoveryError::{self, Refused, Unavailable};
 use super::survey::{Survey, Survivor, SurvivorReport};
@@ -138,11 +138,13 @@ impl QuorumRecovery {
         if let Some(why) = metadata.verify_state(|_| async {}).await {
             return Ok(Attempt::Corrupt(why));
         }
+        let log_id = metadata.local().applied()?;
         let mut document = RecoveryResponse {
             survivors: call.names(true),
             lost: call.names(false),
             source: source.name.clone(),
-            log_id: metadata.local().applied()?,
+            log_id,
+            complete_until: metadata.time_of(log_id).await.map(clock::timestamp),
             no_quorum_since: humantime::format_rfc3339_seconds(metadata.leadership().since).to_string(),
             missing: None,
             corrupt: Vec::new(),
@@ -292,7 +294,10 @@ fn pending_steps(document: &RecoveryResponse) -> Vec<String> {
             "Add nodes to restore full replication. Lost nodes that come back rejoin automatically."
                 .to_owned(),
         );
-        steps.push("Repeat the pushes and deletes from just before the quorum was lost.".to_owned());
+    }
+    if !document.lost.is_empty() || !document.incomplete_logs.is_empty() {
+        let unknown = || format!("{} last had contact with the other nodes", document.source);
+        steps.extend(steps_to_repeat(&document.complete_until.clone().unwrap_or_else(unknown)));
     }
     if !document.incomplete_logs.is_empty() {
         steps.push(format!(

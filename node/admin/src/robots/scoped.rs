@@ -18,7 +18,7 @@ use trow_api_policy::access::{Permissions, ROBOT_PREFIX, Restriction};
 use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::clock::now;
-use trow_raft_types::{Recipient, RecordAudit, RecordChange, RecordClass, RecordKind};
+use trow_raft_types::{Recipient, RecordAudit, RecordChange, RecordClass, RecordKind, RecordName};
 
 use super::{overlap_warning, unknown};
 use crate::error::AdminError;
@@ -40,7 +40,7 @@ struct ScopeUsage {
 
 impl Record for ScopeUsage {
     const KIND: RecordKind =
-        RecordKind { name: "robot-scope", class: RecordClass::BackedUp, limit: u64::MAX };
+        RecordKind { name: RecordName::RobotScope, class: RecordClass::BackedUp, limit: u64::MAX };
 }
 
 pub(super) async fn create(
@@ -202,7 +202,7 @@ fn issue(view: &View, caller: &Permissions, life: u64) -> Result<(String, Scoped
 }
 
 /// Returns the changes that add `delta` to the number of accounts in each scope.
-fn count(view: &View, scopes: &[String], delta: i64) -> Result<Vec<RecordChange>, AdminError> {
+pub(crate) fn count(view: &View, scopes: &[String], delta: i64) -> Result<Vec<RecordChange>, AdminError> {
     let change = |scope: &String| {
         let Stored { revision, value: usage } = ScopeUsage::get(view, scope)?.unwrap_or_default();
         match usage.accounts.saturating_add_signed(delta) {

@@ -10,7 +10,7 @@ use trow_api_oci::records::Record as _;
 use trow_api_oci::trust_roots::{self, StoredRoot};
 use trow_api_policy::signature::sigstore::{BUILT_IN, Keyless, TrustRoot};
 use trow_cache::upstream::{HostSettings, Registries, UpstreamSettings};
-use trow_raft_types::{Command, Digest, RecordChange, RecordClass, RecordKind, clock};
+use trow_raft_types::{Command, Digest, RecordChange, RecordClass, RecordKind, RecordName, clock};
 
 use super::sigstore::{SIGNATURE, Signing, Sigstore, TufRepository, statement};
 use super::{BOUND, Node};
@@ -37,7 +37,7 @@ async fn start(tuf: &TufRepository, interval: Duration) -> (Node, TrustRoots, Fi
     let hosts = BUILT_IN.iter().map(|root| (root.tuf_host.parse().unwrap(), host.clone())).collect();
     let registries = Registries::new(UpstreamSettings { hosts, ..UpstreamSettings::default() });
 
-    let kind = RecordKind { name: "trust-root-tuf", class: RecordClass::BackedUp, limit: 8 };
+    let kind = RecordKind { name: RecordName::TrustRootTuf, class: RecordClass::BackedUp, limit: 8 };
     change(
         &node,
         kind.change("sigstore", 0, Some(serde_json::json!({ "root": tuf.root() }).to_string().into())),

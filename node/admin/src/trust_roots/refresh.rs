@@ -13,7 +13,7 @@ use trow_api_policy::signature::sigstore::tuf::{Download, TufMetadata};
 use trow_api_policy::signature::sigstore::{BUILT_IN, BuiltInRoot};
 use trow_raft_consensus::{Job, blocking};
 use trow_raft_types::command::{SYSTEM, TRUST_LEVEL};
-use trow_raft_types::{Digest, RecordAudit, RecordClass, RecordKind, clock};
+use trow_raft_types::{Digest, RecordAudit, RecordClass, RecordKind, RecordName, clock};
 
 use super::TrustRoots;
 use crate::error::AdminError;
@@ -30,7 +30,8 @@ const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) struct StoredTuf(TufMetadata);
 
 impl Record for StoredTuf {
-    const KIND: RecordKind = RecordKind { name: "trust-root-tuf", class: RecordClass::BackedUp, limit: 8 };
+    const KIND: RecordKind =
+        RecordKind { name: RecordName::TrustRootTuf, class: RecordClass::BackedUp, limit: 8 };
 }
 
 /// Handles `POST trust-roots/refresh`.

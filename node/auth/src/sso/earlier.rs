@@ -14,7 +14,7 @@ use trow_api_oci::records::{Record, Stored, UnknownFields, Update, UpdateError};
 use trow_api_policy::access::OidcProvider;
 use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{RecordAudit, RecordChange, RecordClass, RecordKind};
+use trow_raft_types::{RecordAudit, RecordChange, RecordClass, RecordKind, RecordName};
 
 use super::pass::START_DELAY;
 use super::recheck::Reservation;
@@ -40,8 +40,11 @@ pub(super) struct EarlierTokens {
 }
 
 impl Record for EarlierTokens {
-    const KIND: RecordKind =
-        RecordKind { name: "sso-earlier", class: RecordClass::ClusterLocal, limit: SsoUser::KIND.limit };
+    const KIND: RecordKind = RecordKind {
+        name: RecordName::SsoEarlier,
+        class: RecordClass::ClusterLocal,
+        limit: SsoUser::KIND.limit,
+    };
 }
 
 impl EarlierTokens {

@@ -9,7 +9,7 @@ use trow_api_oci::records::{self, Record, UnknownFields, Update, UpdateError};
 use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::SYSTEM;
-use trow_raft_types::{RecordClass, RecordKind, clock};
+use trow_raft_types::{RecordClass, RecordKind, RecordName, clock};
 
 use super::pass::OVERDUE;
 use super::{Sso, millis};
@@ -35,7 +35,8 @@ pub(super) struct RecheckStatus {
 }
 
 impl Record for RecheckStatus {
-    const KIND: RecordKind = RecordKind { name: "sso-status", class: RecordClass::ClusterLocal, limit: 1 };
+    const KIND: RecordKind =
+        RecordKind { name: RecordName::SsoStatus, class: RecordClass::ClusterLocal, limit: 1 };
 }
 
 impl RecheckStatus {

@@ -36,7 +36,7 @@ impl CredentialSync {
     /// Polls the other members. Never returns.
     pub async fn run(self) {
         loop {
-            match self.other_members() {
+            match self.read_metadata() {
                 Ok(Some(others)) => self.poll(others).await,
                 // This node is not a member yet.
                 Ok(None) => {}
@@ -71,9 +71,11 @@ impl CredentialSync {
         self.registries.credential_history().merge(said, all);
     }
 
-    /// Returns the other members, or `None` while this node is not a member.
-    fn other_members(&self) -> Result<Option<Vec<NodeId>>, StateError> {
-        let members = self.cluster_state.view()?.members()?;
+    /// Adds the history in the metadata. Returns the other members, or `None` while this node is not a member.
+    fn read_metadata(&self) -> Result<Option<Vec<NodeId>>, StateError> {
+        let view = self.cluster_state.view()?;
+        self.registries.credential_history().add_recorded(&view, self.me)?;
+        let members = view.members()?;
         let others = members.iter().map(|member| member.id).filter(|id| *id != self.me).collect();
         Ok(members.iter().any(|member| member.id == self.me).then_some(others))
     }

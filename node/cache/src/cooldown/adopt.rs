@@ -110,7 +110,7 @@ pub(super) fn limit(
 ) -> Result<(), StateError> {
     let mut count = view.record_summary(kind)?.count;
     changes.retain(|change| {
-        let is_new = change.kind == kind.name && change.base == 0;
+        let is_new = change.kind == kind.name.as_str() && change.base == 0;
         count += u64::from(is_new);
         !is_new || count <= kind.limit / 4 * 3
     });

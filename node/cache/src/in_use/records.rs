@@ -12,7 +12,7 @@ use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::SYSTEM;
 use trow_raft_types::limits::RECORD_CHANGES_MAX;
-use trow_raft_types::{Command, Digest, RecordChange, RecordClass, RecordKind, RepoName};
+use trow_raft_types::{Command, Digest, RecordChange, RecordClass, RecordKind, RecordName, RepoName};
 
 use super::Image;
 use crate::expiry::ExpiryError;
@@ -42,7 +42,7 @@ pub(super) struct UsedImage {
 
 impl Record for UsedImage {
     const KIND: RecordKind =
-        RecordKind { name: "cache-in-use", class: RecordClass::ClusterLocal, limit: 100_000 };
+        RecordKind { name: RecordName::CacheInUse, class: RecordClass::ClusterLocal, limit: 100_000 };
 }
 
 impl UsedImage {

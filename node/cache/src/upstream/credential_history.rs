@@ -2,7 +2,10 @@
 //!
 //! Content fetched with credentials is private, unless `public = true` is set. It remains private after the
 //! credentials are removed. The history is therefore persisted in a file, and a new node learns it from the
-//! others. Until a node has the complete history, it treats everything as private.
+//! others. Until a node has the complete history, it treats everything as private. A backup has a copy in
+//! the metadata, which the nodes of a restored cluster add to theirs.
+
+pub mod record;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -10,6 +13,8 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 use trow_api_spec::UpstreamName;
 use trow_blobs::peers::wire::KnownCredentials;
+use trow_raft_state::{StateError, View};
+use trow_raft_types::NodeId;
 use trow_tls::watch;
 
 use super::credentials::pattern::{RegistryPattern, WILDCARDS};
@@ -41,6 +46,8 @@ enum Gap {
     New,
     /// The history file is unreadable.
     File,
+    /// This node has no metadata yet, which may come from a backup.
+    Metadata,
 }
 
 impl CredentialHistory {
@@ -71,6 +78,25 @@ impl CredentialHistory {
     /// Adds the patterns that currently have credentials.
     pub(super) fn add(&self, patterns: impl Iterator<Item = String>) {
         self.inner.lock().add(patterns);
+    }
+
+    /// Adds the patterns in the metadata. Until this node is a member, the history is incomplete.
+    ///
+    /// # Errors
+    /// Fails if the metadata store cannot be read.
+    pub fn add_recorded(&self, view: &View, me: NodeId) -> Result<(), StateError> {
+        let (is_member, patterns) = (view.member(me)?.is_some(), record::patterns(view)?);
+        let mut inner = self.inner.lock();
+        inner.add(patterns.into_iter());
+        match (inner.gap, is_member) {
+            (None, false) => inner.gap = Some(Gap::Metadata),
+            (Some(Gap::Metadata), true) => {
+                inner.gap = None;
+                inner.write();
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     /// Returns this node's history, for sending to a peer.

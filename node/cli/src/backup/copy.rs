@@ -26,6 +26,8 @@ pub(super) struct Copier<'a> {
     pub client: &'a Client,
     /// The ID of the backup.
     pub hold: &'a str,
+    /// Whether the cluster was restored from a backup.
+    pub is_restored: bool,
     pub storage: &'a dyn Storage,
     pub writer: &'a dyn Writer,
     /// Whether to verify existing files. Otherwise only their size is checked, since each was verified when it

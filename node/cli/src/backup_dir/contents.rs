@@ -27,6 +27,8 @@ pub struct Contents {
     manifest_sizes: BTreeMap<Digest, u64>,
     tags: Vec<(RepoName, Tag, Digest, PushOrder)>,
     documents: BTreeMap<String, String>,
+    /// Whether it has the manifests of cached images.
+    pub has_cached_images: bool,
     cluster: ClusterId,
     level: u32,
     index: u64,
@@ -119,7 +121,8 @@ impl Contents {
             Item::Document { name, text } => {
                 self.documents.insert(name.to_owned(), String::from_utf8_lossy(text).into_owned());
             }
-            Item::Manifest { .. } | Item::Tag { .. } | Item::Body { .. } => {}
+            Item::Manifest { repo, .. } => self.has_cached_images |= repo.is_cached(),
+            Item::Tag { .. } | Item::Body { .. } => {}
         }
     }
 
@@ -213,6 +216,7 @@ impl Contents {
             bytes: blobs().map(|blob| blob.size).fold(0, u64::saturating_add),
             lost_blobs: self.lost.keys().copied().collect(),
             rolled_back: Vec::new(),
+            lineage: None,
             documents: self.documents.clone(),
         }
     }

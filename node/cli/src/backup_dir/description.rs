@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use trow_api_admin::types::backup::ClusterHistory;
 use trow_layout::Blob;
 use trow_raft_types::{BackupId, ClusterId, Digest};
 
 /// The backup format version that this binary writes.
 pub const FORMAT: u32 = 1;
 
-/// The description of a backup. A restore uses `format`, `id`, `metadata` and the policy in `documents`. The other
-/// fields are informational.
+/// The description of a backup. A restore uses `format`, `id`, `metadata` and `documents`. The other fields are
+/// informational, or decide which backups are pruned and which one is restored by default.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BackupDescription {
     /// See [`FORMAT`].
@@ -42,9 +43,41 @@ pub struct BackupDescription {
     /// The earlier backups in the directory that have changes which the cluster lost in a rollback.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rolled_back: Vec<String>,
+    /// Where the cluster came from. Earlier versions do not write it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<Lineage>,
     /// Copies of the user-written policies, such as `policy`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub documents: BTreeMap<String, String>,
+}
+
+/// Relates the cluster of a backup to the others that have written to the directory. Times are Unix milliseconds.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Lineage {
+    /// The start time of the backup.
+    pub began_ms: u64,
+    /// The earlier IDs of the cluster, before its recoveries.
+    pub replaced: Vec<ClusterId>,
+    /// The backup that the cluster was restored from.
+    pub restored_from: Option<BackupId>,
+    /// The cluster that wrote that backup.
+    pub source_cluster: Option<ClusterId>,
+    /// The time of the cluster's last restore or recovery, or 0.
+    pub created_ms: u64,
+}
+
+impl Lineage {
+    /// Describes a backup that began at `began_ms`.
+    pub fn new(history: &ClusterHistory, began_ms: u64) -> Lineage {
+        Lineage {
+            began_ms,
+            replaced: history.replaced.iter().map(|(cluster, _)| *cluster).collect(),
+            restored_from: history.restored_from,
+            source_cluster: history.source_cluster,
+            created_ms: history.began_at_ms,
+        }
+    }
 }
 
 impl BackupDescription {

@@ -7,16 +7,17 @@
 //! - a backup that no later state descends from, as after a recovery from a stale survivor or a rollback;
 //! - a file that no readable backup lists.
 //!
-//! The file of a blob that the cluster has lost is needed by every backup that lists the blob.
+//! The file of a blob that the cluster has lost is needed by every backup that lists the blob. The backups of
+//! another cluster are not touched while it counts as a writer: see [`writers`].
 
 use std::collections::{BTreeMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 use trow_api_admin::types::backup::ClusterHistory;
 use trow_layout::LayoutError;
-use trow_raft_types::{ClusterId, Digest};
+use trow_raft_types::{ClusterId, Digest, clock};
 
-use super::{BackupDescription, BackupDir, Contents};
+use super::{BackupDescription, BackupDir, Contents, Lineage, OtherCluster, writers};
 use crate::backup_storage::{DESCRIPTIONS, Storage, Writer, file_state};
 use crate::failure::Failure;
 
@@ -29,6 +30,10 @@ const BATCH: usize = 1000;
 pub struct PruneOptions {
     /// The number of most recent backups to keep.
     pub keep: usize,
+    /// The cluster being backed up.
+    pub cluster: ClusterId,
+    /// Whether the backups of other clusters count towards `keep`, and are deleted without evidence.
+    pub includes_others: bool,
     /// The history of the cluster being backed up. Earlier versions do not report it, in which case nothing is
     /// deleted without evidence.
     pub history: Option<ClusterHistory>,
@@ -49,6 +54,8 @@ pub struct PruneResult {
     pub retained: Vec<String>,
     /// The number of files that no backup lists and that are kept for the grace period.
     pub unknown_files: u64,
+    /// The other clusters whose backups are kept.
+    pub other_clusters: Vec<OtherCluster>,
 }
 
 impl BackupDir {
@@ -64,7 +71,12 @@ impl BackupDir {
         pruning: PruneOptions,
         check_lock: &impl AsyncFn() -> Result<(), Failure>,
     ) -> Result<PruneResult, Failure> {
-        let names = self.names().await?;
+        let all = self.names().await?;
+        let lineage = pruning.history.as_ref().map(|history| Lineage::new(history, 0)).unwrap_or_default();
+        let others = writers::others(&self.read_all(&all).await?, pruning.cluster, &lineage, clock::now());
+        let is_foreign = |name: &String| others.iter().any(|other| other.backups.contains(name));
+        let (protected, names): (Vec<&String>, _) =
+            all.iter().partition(|name| is_foreign(name) && !pruning.includes_others);
         let (old, newest) = names.split_at(names.len().saturating_sub(pruning.keep));
         let (mut needed, mut deleted_by_cluster) = (HashSet::<Digest>::new(), HashSet::<Digest>::new());
         match pruning.is_finished {
@@ -81,10 +93,15 @@ impl BackupDir {
 
         let mut grace = Grace::load(&*self.storage, pruning.history.as_ref()).await?;
         let (mut pruned, mut retains_unreadable) = (PruneResult::default(), false);
-        for name in old.iter().rev() {
+        for name in protected {
+            let files = file_state(self.read_files(name).await)?.ok();
+            retains_unreadable |= files.is_none();
+            needed.extend(files.into_iter().flat_map(|(_, files)| files));
+        }
+        for name in old.iter().copied().rev() {
             let (description, files) = file_state(self.read_files(name).await)?.ok().unzip();
             let is_continued = |backup| is_superseded(name, backup, &later, pruning.history.as_ref());
-            if description.as_ref().is_some_and(is_continued) || grace.has_expired(name) {
+            if is_foreign(name) || description.as_ref().is_some_and(is_continued) || grace.has_expired(name) {
                 deleted_by_cluster.extend(files.unwrap_or_default());
                 pruned.removed.insert(0, name.clone());
             } else {
@@ -101,8 +118,11 @@ impl BackupDir {
 
         let mut unneeded: Vec<Digest> = self.storage.blobs().await?.into_keys().collect();
         unneeded.retain(|digest| !needed.contains(digest));
+        pruned.other_clusters = if pruning.includes_others { Vec::new() } else { others };
+        // An unfinished backup of the other writer may need a file that no backup lists.
+        let is_shared = pruned.other_clusters.iter().any(|other| other.is_concurrent);
         let (deletable, unknown): (Vec<Digest>, _) = unneeded.into_iter().partition(|digest| {
-            deleted_by_cluster.contains(digest) || grace.has_expired(&digest.to_string())
+            deleted_by_cluster.contains(digest) || (!is_shared && grace.has_expired(&digest.to_string()))
         });
         if !pruned.removed.is_empty()
             && pruning.must_free > 0
@@ -118,6 +138,7 @@ impl BackupDir {
         }
         for batch in deletable.chunks(BATCH) {
             check_lock().await?;
+            self.check_alone(&all, pruning.is_finished).await?;
             writer.remove_blobs(batch).await?;
         }
         // If this fails, as on a full disk, the grace periods restart with the next run.
@@ -125,6 +146,15 @@ impl BackupDir {
             let _ = writer.remove(PENDING).await;
         }
         Ok(pruned)
+    }
+
+    /// Fails if a backup has appeared besides the `known` ones, or one has started since this run's `is_finished`.
+    async fn check_alone(&self, known: &[String], is_finished: bool) -> Result<(), Failure> {
+        let is_running = is_finished && self.storage.unfinished().await?.is_some();
+        if is_running || self.names().await?.iter().any(|name| !known.contains(name)) {
+            return Err(Failure::Failed("another backup is writing to this destination".to_owned()));
+        }
+        Ok(())
     }
 
     /// Returns a backup's description, and every file that restoring it would use if present.

@@ -21,6 +21,9 @@ impl BackupDir {
         for name in earlier.iter().rev() {
             let Ok(backup) = file_state(self.read(name).await)? else { continue };
             let old = backup.description;
+            if !new.continues(old.cluster_id) {
+                continue;
+            }
             // Only the first backup after a rollback can detect it, so each backup repeats the list.
             found.extend(old.rolled_back.iter().cloned());
             if old.cluster_id != new.cluster_id

@@ -1,5 +1,6 @@
 //! Pushes the missing blobs and manifests of each repository, then the tags of all repositories.
 
+use std::collections::HashSet;
 use std::fmt;
 
 use serde::Serialize;
@@ -71,6 +72,9 @@ pub async fn push_all(
             summary.tags_set.extend(push.tags(attachments).await?);
         }
     }
+    for push in pushes {
+        push.count_as_pulled().await?;
+    }
     summary.tags_set.sort();
     summary.upstream_images = UpstreamImages::query(registry, plan).await?;
     Ok(summary)
@@ -124,6 +128,19 @@ impl Push<'_> {
             })
             .await?;
         }
+        Ok(())
+    }
+
+    /// Requests each image. Its earlier pulls are unknown here, so retention must not treat it as unused.
+    async fn count_as_pulled(&self) -> Result<(), Failure> {
+        let all = &self.contents.manifests;
+        let children: HashSet<Digest> =
+            all.values().flat_map(|it| &it.children).map(|child| child.digest).collect();
+        let images = all.keys().filter(|digest| !children.contains(digest));
+        concurrently(images, async |digest| {
+            self.registry.resolve(self.repo, &Reference::Digest(*digest)).await
+        })
+        .await?;
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use trow_admin::images::Images;
 use trow_admin::images::gc::Gc;
 use trow_admin::policy::{ImagePolicy, PolicyWarnings};
 use trow_admin::recovery::Recovery;
+use trow_admin::recovery::replaced::ReplacedPolicyWarnings;
 use trow_admin::recovery::restore::Restore;
 use trow_admin::scan::Scanning;
 use trow_admin::status::Status;
@@ -51,6 +52,7 @@ pub(super) fn state(
         Arc::new(content.trust_roots.clone()),
         Arc::new(content.cooldowns.clone()),
         Arc::new(content.replication.clone()),
+        Arc::new(ReplacedPolicyWarnings),
         Arc::new(PolicyWarnings::new(content.explainer.clone())),
     ];
     Admin {
@@ -105,10 +107,15 @@ pub(super) fn state(
         }),
         scrub: Arc::new(ClusterScrub { local: content.scrub.clone(), calls: content.calls.clone() }),
         replication: Arc::new(content.replication.clone()),
-        backups: Arc::new(Backups { blobs: content.blobs.clone(), grace: content.gc.grace }),
+        backups: Arc::new(Backups {
+            blobs: content.blobs.clone(),
+            grace: content.gc.grace,
+            registries: content.registries.clone(),
+        }),
         recovery: Arc::new(Recovery {
             restore: Restore {
                 replacer: content.survivors.replacer.clone(),
+                policy_source: kubernetes::policy_origin(kubernetes),
                 allow_bootstrap: kubernetes::allow_bootstrap(kubernetes),
             },
             survivors: content.survivors.clone(),

@@ -71,7 +71,8 @@ pub(super) async fn report_unrecovered(
                 UNRECOVERED_CHANGES,
                 all.iter().map(|(_, text)| text.as_str()).collect::<Vec<_>>().join("; it also "),
                 format!(
-                    "on that node run `trow salvage {0} DIR`, then `trow import DIR`; afterwards run `trow discard {0}`. See \
+                    "on that node run `trow salvage {0} DIR`, then the commands that it prints, and repeat the revocations and \
+                     deletions; afterwards run `trow discard {0}`. See \
                      docs/operations/lost-quorum.md#salvage-unrecovered-images",
                     dir.display()
                 ),

@@ -9,7 +9,7 @@ use tokio::task::spawn_blocking;
 use trow_raft_state::StateError;
 use trow_raft_state::lineage::{History, LogEnd};
 use trow_raft_state::successor::Losses;
-use trow_raft_types::{BackupId, ClusterId, Member, NodeId, Variant};
+use trow_raft_types::{BackupId, ClusterId, Command, Member, NodeId, Variant};
 
 use super::{Metadata, Unconfirmed, View};
 use crate::log_tail;
@@ -45,6 +45,11 @@ impl Metadata {
     /// Returns the position of the last entry in this node's log.
     pub async fn log_end(&self) -> LogEnd {
         log_tail::position(self.0.log.clone().get_log_state().await.ok().and_then(|state| state.last_log_id))
+    }
+
+    /// Returns the time at which the entry `index`, or one shortly before it, was proposed, if the log still has it.
+    pub async fn time_of(&self, index: u64) -> Option<u64> {
+        log_tail::time_of(&self.0.log, index).await.ok().flatten()
     }
 
     /// Returns the members as of the end of the log. Without a quorum, the log may be ahead of the applied state.
@@ -88,7 +93,8 @@ impl Metadata {
     }
 
     /// Prepares `dir` as the Raft directory of a new cluster with the current members and the `rows` of a backup.
-    /// Up to `may_lack` of the backup's blobs may be missing from this cluster, and are recorded as lost.
+    /// Up to `may_lack` of the backup's blobs may be missing from this cluster, and are recorded as lost. `changes` gets
+    /// the backup's metadata and this cluster's, and returns commands to apply to the former.
     ///
     /// # Errors
     /// See [`SuccessorError`].
@@ -98,10 +104,17 @@ impl Metadata {
         backup: BackupId,
         may_lack: usize,
         rows: impl Read + Send + 'static,
+        changes: impl FnOnce(&View, &View) -> Result<Vec<Command>, SuccessorError> + Send + 'static,
     ) -> Result<ClusterId, SuccessorError> {
         let (dir, metadata) = (dir.to_owned(), self.clone());
         let write = move || {
-            Draft::from_backup(&dir, rows)?.restore(metadata.id(), backup, &metadata.local(), may_lack)
+            Draft::from_backup(&dir, rows)?.restore(
+                metadata.id(),
+                backup,
+                &metadata.local(),
+                may_lack,
+                changes,
+            )
         };
         spawn_blocking(write).await.map_err(io::Error::other)??.finish().await
     }

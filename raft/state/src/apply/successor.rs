@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use trow_raft_types::command::{CREDENTIALS_LEVEL, SYSTEM};
 use trow_raft_types::{
-    BackupId, ClusterId, Digest, Member, MemberState, NodeId, PartitionId, Planted, TokenSeed,
+    BackupId, ClusterId, Command, Digest, Member, MemberState, NodeId, PartitionId, Planted, Rejection,
+    TokenSeed,
 };
 
 use super::{Context, members, partitions, retention};
@@ -71,14 +72,15 @@ pub(crate) fn recover(
 }
 
 /// Combines a backup's rows with the members of `nodes`, the cluster that has received all of the backup's
-/// blobs except `lost`.
+/// blobs except `lost`. Then applies `changes`, and returns the first rejection.
 pub(crate) fn restore(
     writer: &mut Writer<'_>,
     beginning: &SuccessorBootstrap,
     backup: BackupId,
     nodes: &View,
     lost: &[Digest],
-) -> Result<(), StateError> {
+    changes: &[Command],
+) -> Result<Option<Rejection>, StateError> {
     strip_node_state(writer)?;
     let source = writer.number(Table::Meta, meta::CLUSTER)?;
     writer.set_number(Table::Meta, &meta::of_cluster(meta::RESTORED, source), backup.0)?;
@@ -114,7 +116,14 @@ pub(crate) fn restore(
         }
     }
     mark_lost(writer, lost)?;
-    bootstrap(writer, beginning)
+    // The cluster ID is still the backup's, so a replication rule that these add is held like the others.
+    let cx = Context { now: beginning.at, ..context(writer, beginning)? };
+    for command in changes {
+        if let Err(rejection) = super::dispatch(writer, &cx, command)? {
+            return Ok(Some(rejection));
+        }
+    }
+    bootstrap(writer, beginning).map(|()| None)
 }
 
 fn mark_lost(writer: &mut Writer<'_>, blobs: &[Digest]) -> Result<(), StateError> {

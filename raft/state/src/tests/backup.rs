@@ -133,7 +133,7 @@ fn a_restored_state_has_the_content_of_the_backup_and_the_nodes_of_the_new_clust
     import.push(&written).unwrap();
     import.finish().unwrap();
     let restored = State::open(&file, Planted::NONE).unwrap();
-    successor::restore(&restored, &beginning(64), BackupId(1), &new.view(), &[]).unwrap();
+    successor::restore(&restored, &beginning(64), BackupId(1), &new.view(), &[], &[]).unwrap();
 
     let view = restored.view().unwrap();
     assert_eq!(check::find_corruption(&view, &mut drop).unwrap(), None);

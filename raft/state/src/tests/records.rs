@@ -4,17 +4,19 @@ use bytes::Bytes;
 use trow_raft_types::command::{RECORDS_LEVEL, RestoreStep};
 use trow_raft_types::limits::{RECORD_CHANGES_MAX, RECORD_VALUE_MAX};
 use trow_raft_types::{
-    Command, Outcome, Planted, RecordAudit, RecordChange, RecordClass, RecordKind, Rejection,
+    Command, Outcome, Planted, RecordAudit, RecordChange, RecordClass, RecordKind, RecordName, Rejection,
 };
 
 use super::bench::{Bench, node};
 use crate::journal::Change;
+use crate::unsalvaged::{self, Unsalvaged};
 use crate::{RecordSummary, View, backup, successor};
 
-const USERS: RecordKind = RecordKind { name: "user", class: RecordClass::BackedUp, limit: 2 };
+const USERS: RecordKind = RecordKind { name: RecordName::Release, class: RecordClass::BackedUp, limit: 2 };
 /// Its name starts with the name of the other kind.
-const GROUPS: RecordKind = RecordKind { name: "users", ..USERS };
-const SECRETS: RecordKind = RecordKind { name: "secret", class: RecordClass::ClusterLocal, limit: 2 };
+const GROUPS: RecordKind = RecordKind { name: RecordName::ReleaseTag, ..USERS };
+const SECRETS: RecordKind =
+    RecordKind { name: RecordName::SsoRefresh, class: RecordClass::ClusterLocal, limit: 2 };
 
 fn bench() -> Bench {
     Bench::born(Planted::NONE, 1, 1).raised()
@@ -50,7 +52,7 @@ fn a_command_changes_all_of_its_records_or_none() {
         (vec![put(USERS, "b", 0), put(USERS, "c", 0)], Rejection::TooMany { limit: 2 }),
         (vec![put(USERS, "b", 0), put(USERS, "b", 0)], Rejection::Invalid),
         (vec![huge], Rejection::Invalid),
-        (vec![put(RecordKind { name: "user\0a", ..USERS }, "", 0)], Rejection::Invalid),
+        (vec![RecordChange { kind: "release\0a".into(), ..put(USERS, "", 0) }], Rejection::Invalid),
         (many.collect(), Rejection::TooMany { limit: 64 }),
     ] {
         assert_eq!(bench.run(command(changes)), Outcome::Rejected(rejection));
@@ -96,4 +98,20 @@ fn the_audit_record_is_reported_only_if_the_command_takes_effect() {
         let (_, records) = bench.state.apply_recorded(&[entry]).unwrap();
         assert_eq!(records.into_iter().flat_map(|record| record.changes).collect::<Vec<_>>(), expected);
     }
+}
+
+#[test]
+fn salvage_reports_the_kinds_that_changed_after_the_recovery_point_even_by_a_removal() {
+    let mut bench = bench();
+    let first = bench.done(command([put(USERS, "a", 0), put(SECRETS, "a", 0)]));
+    let later = RecordChange { kind: "release-x".into(), ..put(USERS, "a", 0) };
+    let last = bench.done(command([SECRETS.change("a", first, None), later]));
+    let kinds = |after| {
+        let all = unsalvaged::kinds(&bench.view(), after).unwrap().into_iter();
+        all.filter(|kind| !matches!(kind, Unsalvaged::Keys | Unsalvaged::PullTimes)).collect::<Vec<_>>()
+    };
+    let unknown = Unsalvaged::Unknown("release-x".into());
+    assert_eq!(kinds(0), [Unsalvaged::ReleaseAges, unknown.clone()]);
+    assert_eq!(kinds(first), [Unsalvaged::SsoUsers, unknown]);
+    assert_eq!(kinds(last), []);
 }

@@ -11,12 +11,12 @@ use crate::rows::Rows as _;
 impl View {
     /// Returns the record of `kind` with this key.
     pub fn record(&self, kind: RecordKind, key: &str) -> Result<Option<RecordRow>, StateError> {
-        self.rows.row(Table::of_records(kind.class), &key::record(kind.name, key))
+        self.rows.row(Table::of_records(kind.class), &key::record(kind.name.as_str(), key))
     }
 
     /// Returns the number of records of `kind`, and the revision of their last change.
     pub fn record_summary(&self, kind: RecordKind) -> Result<RecordSummary, StateError> {
-        Ok(self.rows.row(Table::of_records(kind.class), kind.name.as_bytes())?.unwrap_or_default())
+        Ok(self.rows.row(Table::of_records(kind.class), kind.name.as_str().as_bytes())?.unwrap_or_default())
     }
 
     /// Calls `visit` with each record of `kind` whose key starts with `prefix`, in key order.
@@ -27,9 +27,9 @@ impl View {
         visit: &mut dyn FnMut(&str, RecordRow) -> Result<(), StateError>,
     ) -> Result<(), StateError> {
         let table = Table::of_records(kind.class);
-        self.rows.scan_prefix(table, &key::record(kind.name, prefix), &mut |key, value| {
-            let key =
-                std::str::from_utf8(&key[kind.name.len() + 1..]).map_err(|_| super::unreadable(table))?;
+        self.rows.scan_prefix(table, &key::record(kind.name.as_str(), prefix), &mut |key, value| {
+            let key = std::str::from_utf8(&key[kind.name.as_str().len() + 1..])
+                .map_err(|_| super::unreadable(table))?;
             visit(key, RecordRow::read(value)?).map(|()| true)
         })
     }

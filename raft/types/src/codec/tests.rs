@@ -168,12 +168,10 @@ fn commands() -> Vec<Command> {
         Command::RecordAction { subject: "gc".to_owned(), action: "run".to_owned() },
         Command::ChangeRecords {
             changes: vec![
-                RecordKind { name: "a", class: RecordClass::BackedUp, limit: 3 }.change(
-                    "k",
-                    7,
-                    Some(Bytes::new()),
-                ),
-                RecordKind { name: "b", class: RecordClass::ClusterLocal, limit: 1 }.change("", 0, None),
+                RecordKind { name: crate::RecordName::Release, class: RecordClass::BackedUp, limit: 3 }
+                    .change("k", 7, Some(Bytes::new())),
+                RecordKind { name: crate::RecordName::SsoStatus, class: RecordClass::ClusterLocal, limit: 1 }
+                    .change("", 0, None),
             ],
             audit: Some(RecordAudit {
                 repository: "r".to_owned(),

@@ -1,0 +1,64 @@
+//! The status warning about the policies that a restore has replaced.
+
+use serde::{Deserialize, Serialize};
+use trow_api_admin::types::finding::Finding;
+use trow_api_admin::types::status::ClusterStatus;
+use trow_api_admin::warnings::WarningSource;
+use trow_api_oci::records::{Record, Stored, UnknownFields};
+use trow_raft_state::{StateError, View};
+use trow_raft_types::{RecordClass, RecordKind, RecordName, clock};
+
+use super::existing::{POLICIES, policy};
+
+/// How long the warning lasts unless the policy is changed, in milliseconds.
+const NOTICE: u64 = 7 * 24 * 3_600_000;
+
+/// The policies that the cluster had before its restore, and that differed from the backup's. The key is empty.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ReplacedPolicies {
+    /// Their names in [`POLICIES`].
+    names: Vec<String>,
+    /// The time of the restore, in Unix milliseconds.
+    at: u64,
+    #[serde(flatten)]
+    unknown: UnknownFields,
+}
+
+impl Record for ReplacedPolicies {
+    const KIND: RecordKind =
+        RecordKind { name: RecordName::ReplacedPolicies, class: RecordClass::ClusterLocal, limit: 1 };
+}
+
+impl ReplacedPolicies {
+    pub(super) fn now(names: Vec<String>) -> ReplacedPolicies {
+        ReplacedPolicies { names, at: clock::now(), ..ReplacedPolicies::default() }
+    }
+}
+
+/// Warns about each replaced policy that has not been changed since.
+pub struct ReplacedPolicyWarnings;
+
+impl WarningSource for ReplacedPolicyWarnings {
+    fn warnings(&self, view: &View, _: &ClusterStatus) -> Result<Vec<Finding>, StateError> {
+        let Stored { revision, value } = ReplacedPolicies::get(view, "")?.unwrap_or_default();
+        let (mut warnings, is_recent) = (Vec::new(), clock::now().saturating_sub(value.at) < NOTICE);
+        for (kind, name, command) in POLICIES {
+            if !is_recent || !value.names.iter().any(|replaced| replaced == name) {
+                continue;
+            }
+            let effect = match policy(view, kind)? {
+                Some(row) if row.revision > revision => continue,
+                Some(_) => "replaced it with the backup's",
+                None => "removed it, because the backup had none",
+            };
+            let text = format!(
+                "this cluster had its own {name} policy, and the restore at {} {effect}",
+                clock::timestamp(value.at)
+            );
+            let action = format!("check `trow {command} get`, and set your policy again if you need it");
+            warnings.push(Finding::warning("policy_replaced", text, action));
+        }
+        Ok(warnings)
+    }
+}

@@ -1,0 +1,101 @@
+//! The output of `trow restore`.
+
+use serde::Serialize;
+use trow_api_admin::text::pluralize;
+use trow_api_admin::types::backup::ConfigurationItem;
+use trow_raft_types::{ClusterId, Digest};
+
+use super::existing;
+use crate::backup::summary;
+use crate::backup_dir::{Backup, BackupDescription};
+
+/// The result of a restore or a check.
+#[derive(Serialize)]
+pub(super) struct Report {
+    pub(super) name: String,
+    pub(super) backup: BackupDescription,
+    /// The ID of the restored cluster. Null after a check.
+    pub(super) cluster_id: Option<ClusterId>,
+    /// The corrupt blobs that were skipped.
+    pub(super) damaged: Vec<Digest>,
+    /// The referenced blobs that the cluster had lost before the backup.
+    pub(super) missing_blobs: Vec<Digest>,
+    /// Whether no blob was skipped or missing. Null if an earlier run had finished the restore.
+    pub(super) complete: Option<bool>,
+    /// Whether an earlier run had finished the restore, so that this one changed nothing.
+    pub(super) was_restored_before: bool,
+    /// The cluster's own policies and accounts that the restore replaced with the backup's, or removed.
+    pub(super) replaced: Vec<ConfigurationItem>,
+    /// Those that it kept.
+    pub(super) kept: Vec<ConfigurationItem>,
+    /// The steps that remain for the operator.
+    pub(super) pending: Vec<String>,
+    #[serde(skip)]
+    pub(super) has_cached_images: bool,
+}
+
+impl Report {
+    pub(super) fn new(Backup { name, description }: Backup) -> Report {
+        let (damaged, missing_blobs, replaced, kept, pending) = Default::default();
+        let (cluster_id, complete, was_restored_before) = (None, None, false);
+        Report {
+            name,
+            backup: description,
+            cluster_id,
+            damaged,
+            missing_blobs,
+            complete,
+            was_restored_before,
+            replaced,
+            kept,
+            pending,
+            has_cached_images: false,
+        }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let mut parts = vec![self.outcome()];
+        if !self.replaced.is_empty() {
+            parts.push(format!(
+                "The restore REPLACED OR REMOVED this cluster's own:{}",
+                existing::list(&self.replaced)
+            ));
+        }
+        if !self.kept.is_empty() {
+            parts.push(format!("The restore kept this cluster's own:{}", existing::list(&self.kept)));
+        }
+        if !self.pending.is_empty() {
+            let steps: String = self.pending.iter().map(|step| format!("\n  - {step}")).collect();
+            parts.push(format!(
+                "The restore took the registry back to {}. Next steps:{steps}",
+                self.backup.began_at
+            ));
+        }
+        parts.join("\n\n")
+    }
+
+    fn outcome(&self) -> String {
+        let (name, contents) = (&self.name, summary(&self.backup));
+        let lacking = [(&self.damaged, "corrupt blob"), (&self.missing_blobs, "lost blob")];
+        let lacking = lacking.iter().filter(|(blobs, _)| !blobs.is_empty());
+        let lacking: Vec<String> = lacking.map(|(blobs, what)| pluralize(blobs.len() as u64, what)).collect();
+        match (self.cluster_id, lacking.join(" and ").as_str()) {
+            _ if self.was_restored_before => format!(
+                "This cluster was already restored from the backup {name}; nothing was changed. Use `trow import` \
+                 to recover images that were deleted since."
+            ),
+            (None, "") => format!("The backup {name} is intact: {contents}."),
+            (None, lacking) => {
+                format!("The backup {name} is INCOMPLETE: it lacks {lacking}, and has {contents}.")
+            }
+            (Some(cluster), "") => {
+                format!("The backup {name} is restored, as cluster {cluster}: {contents}.")
+            }
+            (Some(cluster), lacking) => {
+                format!(
+                    "The restore is INCOMPLETE: the backup {name} is restored without {lacking}, as cluster {cluster}."
+                )
+            }
+        }
+    }
+}
