@@ -201,7 +201,7 @@ impl Backup {
                 lineage: begun.history.as_ref().map(|history| Lineage::new(history, attempt.began_ms)),
                 ..copied.contents.describe(begun.id, began_at.to_string(), copied.metadata, &copied.lost)
             };
-            let backup = backups.prepare(description, &copied.contents).await?;
+            let backup = backups.prepare(description, &copied.contents, self.prune_other_clusters).await?;
             Ok((Rc::clone(&writer), backup, copied, removed))
         };
         let copied = tokio::select! {
@@ -289,7 +289,8 @@ impl Backup {
                     }
                 };
                 let is_restored = copier.is_restored && !self.prune_other_clusters;
-                let others = " The original cluster's backups are deleted only with --prune-other-clusters.";
+                let others =
+                    " The original cluster's last backups are deleted only with --prune-other-clusters.";
                 format!("The backup is unfinished. {add}{or_else}.{}", if is_restored { others } else { "" })
             }
             _ => "The backup is unfinished, and earlier ones are intact. Run it again to resume.".to_owned(),

@@ -23,6 +23,7 @@ use crate::failure::Failure;
 pub use contents::{Contents, LostBlobs};
 pub use description::{BackupDescription, FORMAT, Lineage};
 pub use prune::{PruneOptions, PruneResult};
+use writers::Choice;
 pub use writers::OtherCluster;
 
 /// An error in a backup directory.
@@ -99,19 +100,20 @@ impl BackupDir {
     /// Returns the default among the backups `names`, of which `newest` is the last.
     async fn select_default(&self, names: &[String], newest: Backup) -> Result<Selected, LayoutError> {
         let all = self.read_all(names).await?;
-        let Some((chosen, Some(other))) = writers::choose(&all) else {
+        let Some(Choice { backup, other: Some((other, is_copy)) }) = writers::choose(&all) else {
             return Ok(Selected { backup: newest, warning: None });
         };
         let warning = format!(
-            "two clusters have written to {}. Using {}, the newest backup of the cluster {}, which appears to be the \
-             original. The cluster {} appears to be a restored copy. To use its newest backup instead, add --backup {}",
+            "two clusters have written to {}. Using {}, the newest backup of the cluster {}. The newest of the cluster {}{} \
+             is {5}: to use that instead, add --backup {5}",
             self.storage.path("").display(),
-            chosen.name,
-            chosen.description.cluster_id,
+            backup.name,
+            backup.description.cluster_id,
             other.description.cluster_id,
+            if is_copy { ", which started as a copy," } else { "" },
             other.name
         );
-        Ok(Selected { backup: chosen.clone(), warning: Some(warning) })
+        Ok(Selected { backup: backup.clone(), warning: Some(warning) })
     }
 
     /// Returns the backup with this name or number. The default is the newest, or of two writers, the original's.
@@ -188,7 +190,8 @@ impl BackupDir {
         Ok(self.storage.begin(id).await?)
     }
 
-    /// Assigns the next name to a new backup, and detects whether its cluster was rolled back.
+    /// Assigns the next name to a new backup, and detects whether its cluster was rolled back, or is a copy. One that
+    /// `is_sole_writer` counts as an original from now on.
     ///
     /// # Errors
     /// Fails on an I/O error.
@@ -196,8 +199,13 @@ impl BackupDir {
         &self,
         mut description: BackupDescription,
         contents: &Contents,
+        is_sole_writer: bool,
     ) -> Result<Backup, LayoutError> {
         let earlier = self.names().await?;
+        if let Some(lineage) = description.lineage.as_mut().filter(|_| !is_sole_writer) {
+            lineage.copy_depth =
+                writers::copy_depth(&self.read_all(&earlier).await?, description.cluster_id, lineage);
+        }
         description.rolled_back = self.rolled_back(&earlier, &description, contents).await?;
         let next = earlier.last().and_then(|name| number(name)).unwrap_or(0) + 1;
         let name = format!("{next:06}-{}", description.began_at.replace(['-', ':'], ""));
@@ -216,7 +224,7 @@ impl BackupDir {
         writer: &dyn Writer,
     ) -> Result<(), Failure> {
         let all = self.read_all(&self.names().await?).await?;
-        if all.iter().all(|other| backup.description.continues(other.description.cluster_id)) {
+        if all.iter().all(|other| other.description.cluster_id == backup.description.cluster_id) {
             return Ok(());
         }
         let failed = |what: &str| {

@@ -147,6 +147,9 @@ impl Salvage {
             if !images.is_empty() {
                 text += "\nThe import moves the listed tags if they exist.";
             }
+            if !images.is_empty() && policies.contains_key("retention") && scope == Scope::Unrecovered {
+                text += "\nIf a quota stops the import, set the retention policy, and import again.";
+            }
             parts.push(text);
         }
         if let Some(file) = policies.get("replication") {

@@ -43,16 +43,16 @@ pub fn list(view: &View, after: u64) -> Result<Vec<Omitted>, StateError> {
                 let text = "Robot accounts. Create them again, or rotate those that the cluster has";
                 add("robot_accounts", text, robot_accounts(view, after)?);
             }
+            Unsalvaged::Deletions if after == 0 => {
+                let text = "Deleted images and the tag history. Those deletions cannot be undone any more, and a restored \
+                            cluster lacks the ones since its backup";
+                add("deletions", text, Vec::new());
+            }
             Unsalvaged::Deletions => {
-                let deleted =
-                    if after > 0 { unsalvaged::deletions(view, after)? } else { Default::default() };
-                let names =
-                    deleted.into_iter().map(|(repo, it)| Target { repo, reference: Some(it) }.to_string());
-                add(
-                    "deletions",
-                    "Deletions, and the tag history. They cannot be undone any more",
-                    names.collect(),
-                );
+                let deleted = unsalvaged::deletions(view, after)?.into_iter();
+                let names = deleted.map(|(repo, it)| Target { repo, reference: Some(it) }.to_string());
+                let text = "Deletions and the tag history. Deleted images are back in the cluster, so delete them again";
+                add("deletions", text, names.collect());
             }
             Unsalvaged::ReplicationProgress => {
                 add(

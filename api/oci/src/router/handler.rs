@@ -222,7 +222,7 @@ impl Handler {
         };
         let reads = head.method == Method::GET || head.method == Method::HEAD;
         let answer = match (&request.route, &request.target) {
-            (Route::Base, _) if reads => self.endpoints.base(head),
+            (Route::Base, _) if reads => Ok(Json(json!({})).into_response()),
             (Route::Extensions, _) if reads => Ok(Json(json!({ "extensions": [] })).into_response()),
             (_, Target::Own(_)) => {
                 self.endpoints.handle(sender, request.route.clone(), head, &request.query, body).await

@@ -35,7 +35,7 @@ pub(super) struct Keep {
 
 enum Object {
     Policy(PolicyKind, Vec<u8>),
-    Robot(String, Robot),
+    Robot(String, Box<Robot>),
     Record(RecordKind, String),
     Pin(RepoName, Reference),
 }
@@ -75,7 +75,7 @@ fn objects(view: &View) -> Result<Vec<(ConfigurationItem, Object)>, StateError> 
         ));
     }
     for (name, row) in view.robots()? {
-        all.push((item("robot account", &name), Object::Robot(name, row.robot)));
+        all.push((item("robot account", &name), Object::Robot(name, Box::new(row.robot))));
     }
     let mut add = |kind, name: &str, record, key: &str| {
         all.push((item(kind, name), Object::Record(record, key.to_owned())))
@@ -116,7 +116,7 @@ pub(super) fn changes(backup: &View, cluster: &View, keep: Keep) -> Result<Vec<C
             _ if !keep.everything => {}
             Object::Robot(name, robot) => {
                 let base = backup.robot(&name)?.map_or(0, |row| row.revision);
-                commands.push(Command::PutRobot { name, base, robot });
+                commands.push(Command::PutRobot { name, base, robot: *robot });
             }
             Object::Record(kind, key) => {
                 // A login to the new cluster must not lift a block.

@@ -42,14 +42,9 @@ impl Registries {
 
     /// Checks that the registry accepts the credentials at all, as `docker login` does. `name` selects them.
     pub(super) async fn check_login(&self, name: &UpstreamName) -> Result<(), UpstreamError> {
-        self.base_headers(name).await.map(drop)
-    }
-
-    /// Returns the headers of the response to `GET /v2/`.
-    pub(super) async fn base_headers(&self, name: &UpstreamName) -> Result<HeaderMap, UpstreamError> {
         let (path, query, headers) = Default::default();
         let request =
             RegistryRequest { method: Method::GET, kind: RequestKind::Probe, name, path, query, headers };
-        Ok(self.registry(name)?.get(request).await?.response.headers().clone())
+        self.registry(name)?.get(request).await.map(drop)
     }
 }

@@ -65,6 +65,8 @@ pub struct Lineage {
     pub source_cluster: Option<ClusterId>,
     /// The time of the cluster's last restore or recovery, or 0.
     pub created_ms: u64,
+    /// 0 for an original. A cluster whose original has written after it was created has 1 more than that one.
+    pub copy_depth: u32,
 }
 
 impl Lineage {
@@ -76,6 +78,7 @@ impl Lineage {
             restored_from: history.restored_from,
             source_cluster: history.source_cluster,
             created_ms: history.began_at_ms,
+            copy_depth: 0,
         }
     }
 }

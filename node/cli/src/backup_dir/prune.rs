@@ -75,9 +75,22 @@ impl BackupDir {
         let lineage = pruning.history.as_ref().map(|history| Lineage::new(history, 0)).unwrap_or_default();
         let others = writers::others(&self.read_all(&all).await?, pruning.cluster, &lineage, clock::now());
         let is_foreign = |name: &String| others.iter().any(|other| other.backups.contains(name));
-        let (protected, names): (Vec<&String>, _) =
-            all.iter().partition(|name| is_foreign(name) && !pruning.includes_others);
-        let (old, newest) = names.split_at(names.len().saturating_sub(pruning.keep));
+        // After a disaster, a full disk must not stop the backups. The old cluster then keeps only its last.
+        let is_protected = |name: &&String| {
+            others.iter().filter(|_| !pruning.includes_others).any(|other| {
+                match pruning.must_free > 0 && !other.is_concurrent {
+                    true => other.backups.last() == Some(name),
+                    false => other.backups.contains(name),
+                }
+            })
+        };
+        let (protected, names): (Vec<&String>, _) = all.iter().partition(is_protected);
+        let keep = if pruning.must_free > 0 {
+            pruning.keep.saturating_sub(protected.len()).max(1)
+        } else {
+            pruning.keep
+        };
+        let (old, newest) = names.split_at(names.len().saturating_sub(keep));
         let (mut needed, mut deleted_by_cluster) = (HashSet::<Digest>::new(), HashSet::<Digest>::new());
         match pruning.is_finished {
             true => deleted_by_cluster.extend(&pruning.attempted),
@@ -94,14 +107,16 @@ impl BackupDir {
         let mut grace = Grace::load(&*self.storage, pruning.history.as_ref()).await?;
         let (mut pruned, mut retains_unreadable) = (PruneResult::default(), false);
         for name in protected {
-            let files = file_state(self.read_files(name).await)?.ok();
+            let (description, files) = file_state(self.read_files(name).await)?.ok().unzip();
             retains_unreadable |= files.is_none();
-            needed.extend(files.into_iter().flat_map(|(_, files)| files));
+            needed.extend(files.unwrap_or_default());
+            later.extend(description.filter(|_| pruning.must_free > 0));
         }
         for name in old.iter().copied().rev() {
             let (description, files) = file_state(self.read_files(name).await)?.ok().unzip();
             let is_continued = |backup| is_superseded(name, backup, &later, pruning.history.as_ref());
-            if is_foreign(name) || description.as_ref().is_some_and(is_continued) || grace.has_expired(name) {
+            let is_given_up = pruning.includes_others && is_foreign(name);
+            if is_given_up || description.as_ref().is_some_and(is_continued) || grace.has_expired(name) {
                 deleted_by_cluster.extend(files.unwrap_or_default());
                 pruned.removed.insert(0, name.clone());
             } else {

@@ -1,9 +1,9 @@
 //! Tells apart the clusters that write to one directory.
 //!
-//! A restored cluster inherits its backup job. After a disaster it is the only writer, but after a drill the original
+//! A restored or recovered cluster inherits its backup job. After a disaster it is the only writer, but after a drill the original
 //! goes on writing too. The two cases look the same until the original's next backup.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
 use serde::Serialize;
@@ -41,6 +41,10 @@ impl BackupDescription {
         self.cluster_id == cluster || self.lineage.as_ref().is_some_and(|own| own.replaced.contains(&cluster))
     }
 
+    fn copy_depth(&self) -> u32 {
+        self.lineage.as_ref().map_or(0, |own| own.copy_depth)
+    }
+
     /// Returns whether it began after the cluster with this `lineage` was created.
     fn is_concurrent_with(&self, lineage: &Lineage) -> bool {
         let began = self.lineage.as_ref().map_or_else(|| self.time(), |own| own.began_ms);
@@ -52,7 +56,12 @@ impl BackupDescription {
 
 /// Returns the clusters that have written in the 30 days before `now`, except for the one with this ID and `lineage`.
 pub(super) fn others(all: &[Backup], cluster: ClusterId, lineage: &Lineage, now: u64) -> Vec<OtherCluster> {
-    let is_own = |id: ClusterId| id == cluster || lineage.replaced.contains(&id);
+    // An ancestor that still writes shows that this cluster was recovered from a copy of a disk.
+    let has_ended = |id| {
+        let mut backups = all.iter().map(|backup| &backup.description).filter(|it| it.cluster_id == id);
+        lineage.created_ms == 0 || !backups.any(|it| it.is_concurrent_with(lineage))
+    };
+    let is_own = |id: ClusterId| id == cluster || (lineage.replaced.contains(&id) && has_ended(id));
     let mut rest: Vec<&Backup> = all.iter().filter(|backup| !is_own(backup.description.cluster_id)).collect();
     let mut found = Vec::new();
     while let Some(newest) = rest.last().map(|backup| &backup.description) {
@@ -74,41 +83,62 @@ pub(super) fn others(all: &[Backup], cluster: ClusterId, lineage: &Lineage, now:
     found
 }
 
-/// Returns the backup to restore by default, and the newest one of a second writer, if there is one.
-pub(super) fn choose(all: &[Backup]) -> Option<(&Backup, Option<&Backup>)> {
-    let newest = all.last()?;
-    let is_recent =
-        |backup: &&Backup| newest.description.time().saturating_sub(backup.description.time()) < IDLE_MAX;
-    let mut copies = BTreeSet::new();
-    for (position, Backup { description, .. }) in all.iter().enumerate() {
-        let is_copy = match &description.lineage {
-            _ if copies.iter().any(|copy| description.continues(*copy)) => true,
-            Some(lineage @ Lineage { source_cluster: Some(source), .. }) => {
-                let mut recent = all.iter().filter(is_recent).map(|backup| &backup.description);
-                copies.contains(source)
-                    || recent.any(|it| it.continues(*source) && it.is_concurrent_with(lineage))
-            }
-            Some(_) => false,
-            // Without a lineage, a copy starts between two backups of its original.
-            None => {
-                let (before, after) = all.split_at(position);
-                let wrote_before = |id| before.iter().any(|backup| backup.description.cluster_id == id);
-                let mut later = after.iter().filter(is_recent).map(|backup| backup.description.cluster_id);
-                !wrote_before(description.cluster_id)
-                    && later.any(|id| wrote_before(id) && !copies.contains(&id))
-            }
-        };
-        copies.extend(is_copy.then_some(description.cluster_id));
-    }
-    let is_copy = |backup: &&Backup| copies.contains(&backup.description.cluster_id);
-    let chosen = all.iter().filter(is_recent).rfind(|backup| !is_copy(backup)).unwrap_or(newest);
-    let own = &chosen.description;
-    let is_second = |backup: &&Backup| {
-        let is_concurrent =
-            own.lineage.as_ref().is_some_and(|lineage| backup.description.is_concurrent_with(lineage));
-        !own.continues(backup.description.cluster_id) && (is_copy(backup) || is_concurrent)
+/// Returns the [`Lineage::copy_depth`] of a new backup. Each backup passes it on, so it outlasts the evidence.
+pub(super) fn copy_depth(earlier: &[Backup], cluster: ClusterId, lineage: &Lineage) -> u32 {
+    let is_origin = |it: &BackupDescription| {
+        it.cluster_id != cluster
+            && lineage.replaced.iter().chain(&lineage.source_cluster).any(|id| it.continues(*id))
     };
-    Some((chosen, all.iter().filter(is_recent).rfind(is_second)))
+    let mut depth = 0;
+    for it in earlier.iter().map(|backup| &backup.description) {
+        if it.cluster_id == cluster {
+            depth = it.copy_depth();
+        } else if is_origin(it) {
+            let is_concurrent = lineage.created_ms > 0 && it.is_concurrent_with(lineage);
+            depth =
+                if is_concurrent { depth.max(it.copy_depth().saturating_add(1)) } else { it.copy_depth() };
+        }
+    }
+    depth
+}
+
+/// The backup to restore by default.
+pub(super) struct Choice<'b> {
+    pub(super) backup: &'b Backup,
+    /// The newest backup of a second writer, and whether that is known to be a copy.
+    pub(super) other: Option<(&'b Backup, bool)>,
+}
+
+/// Chooses the newest backup of the clusters that are closest to the original and still count as writers.
+pub(super) fn choose(all: &[Backup]) -> Option<Choice<'_>> {
+    let (mut depths, newest) = (BTreeMap::new(), all.last()?.description.time());
+    let is_recent = |backup: &&Backup| newest.saturating_sub(backup.description.time()) < IDLE_MAX;
+    for (position, Backup { description, .. }) in all.iter().enumerate() {
+        let id = description.cluster_id;
+        // Without a lineage, a copy starts between two backups of its original.
+        let surrounding = || {
+            all[position..].iter().filter(is_recent).filter_map(|it| depths.get(&it.description.cluster_id))
+        };
+        let depth = match (&description.lineage, depths.get(&id)) {
+            (Some(lineage), _) => lineage.copy_depth,
+            (None, Some(known)) => *known,
+            (None, None) => surrounding().min().map_or(0, |original: &u32| original.saturating_add(1)),
+        };
+        depths.insert(id, depth);
+    }
+    let depth = |backup: &Backup| depths[&backup.description.cluster_id];
+    let recent = || all.iter().rev().filter(is_recent);
+    let backup = recent().min_by_key(|backup| depth(backup))?;
+    let own = &backup.description;
+    let is_second = |other: &&Backup| {
+        let is_concurrent =
+            own.lineage.as_ref().is_some_and(|lineage| other.description.is_concurrent_with(lineage));
+        other.description.cluster_id != own.cluster_id && (depth(other) > depth(backup) || is_concurrent)
+    };
+    Some(Choice {
+        backup,
+        other: recent().find(is_second).map(|other| (other, depth(other) > depth(backup))),
+    })
 }
 
 #[cfg(test)]
@@ -121,11 +151,13 @@ mod tests {
     const DAY: u64 = 24 * 3_600_000;
 
     /// Builds a directory from the day and the cluster of each backup. `restores` has the day and the source of each
-    /// restored cluster. Cluster 11 was recovered from 1.
+    /// restored cluster. Cluster 11 was recovered from 1 on day 3.
     fn directory(backups: &[(u64, u64)], restores: &[(u64, u64, u64)]) -> Vec<Backup> {
         let backup = |&(day, cluster): &(u64, u64)| {
             let mut lineage = Lineage { began_ms: day * DAY + 1, ..Lineage::default() };
-            lineage.replaced.extend((cluster == 11).then_some(ClusterId(1)));
+            if cluster == 11 {
+                (lineage.replaced, lineage.created_ms) = (vec![ClusterId(1)], 3 * DAY + 2);
+            }
             if let Some((_, day, source)) = restores.iter().find(|(restored, ..)| *restored == cluster) {
                 (lineage.restored_from, lineage.source_cluster) =
                     (Some(BackupId(0)), Some(ClusterId(*source)));
@@ -138,11 +170,18 @@ mod tests {
             });
             Backup { name: day.to_string(), description: serde_json::from_value(description).unwrap() }
         };
-        backups.iter().map(backup).collect()
+        let mut all = Vec::new();
+        for mut next in backups.iter().map(backup) {
+            let lineage = next.description.lineage.as_mut().unwrap();
+            lineage.copy_depth = copy_depth(&all, next.description.cluster_id, lineage);
+            all.push(next);
+        }
+        all
     }
 
     fn chosen(all: &[Backup]) -> (&str, Option<&str>) {
-        choose(all).map(|(chosen, other)| (&*chosen.name, other.map(|other| &*other.name))).unwrap()
+        let Choice { backup, other } = choose(all).unwrap();
+        (&backup.name, other.map(|(other, _)| &*other.name))
     }
 
     #[test]
@@ -155,7 +194,11 @@ mod tests {
             (&[(1, 1), (3, 2), (4, 11), (5, 2)], ("4", Some("5"))),
             // The original has a real disaster while the drill is still running.
             (&[(3, 2), (4, 1), (7, 3), (8, 2)], ("7", Some("8"))),
+            (&[(3, 2), (4, 1), (7, 3), (8, 2), (49, 3), (50, 2)], ("49", Some("50"))),
             (&[(3, 1), (33, 2)], ("33", None)),
+            // The recovery was a drill on a copy of a disk.
+            (&[(1, 1), (4, 1), (5, 11)], ("4", Some("5"))),
+            (&[(1, 1), (5, 11)], ("5", None)),
         ] {
             assert_eq!(chosen(&directory(backups, &restored)), expected, "{backups:?}");
         }
@@ -180,5 +223,16 @@ mod tests {
         };
         assert_eq!(kept(49).collect::<Vec<_>>(), [(vec!["1".to_owned(), "20".to_owned()], true)]);
         assert_eq!(kept(50).count(), 0);
+    }
+
+    #[test]
+    fn a_recovered_cluster_prunes_its_ancestors_backups_unless_that_still_writes() {
+        for (last_day, kept) in [(2, 0), (4, 1)] {
+            let all = directory(&[(last_day, 1), (5, 11)], &[]);
+            assert_eq!(
+                others(&all, ClusterId(11), all[1].description.lineage.as_ref().unwrap(), 5 * DAY).len(),
+                kept
+            );
+        }
     }
 }

@@ -136,7 +136,8 @@ impl Push<'_> {
         let all = &self.contents.manifests;
         let children: HashSet<Digest> =
             all.values().flat_map(|it| &it.children).map(|child| child.digest).collect();
-        let images = all.keys().filter(|digest| !children.contains(digest));
+        let roots = all.keys().filter(|digest| !children.contains(digest));
+        let images: HashSet<&Digest> = roots.chain(self.contents.tags.values()).collect();
         concurrently(images, async |digest| {
             self.registry.resolve(self.repo, &Reference::Digest(*digest)).await
         })

@@ -30,6 +30,7 @@ pub(super) struct Report {
     pub(super) kept: Vec<ConfigurationItem>,
     /// The steps that remain for the operator.
     pub(super) pending: Vec<String>,
+    /// True unless the metadata was read and has none.
     #[serde(skip)]
     pub(super) has_cached_images: bool,
 }
@@ -49,7 +50,7 @@ impl Report {
             replaced,
             kept,
             pending,
-            has_cached_images: false,
+            has_cached_images: true,
         }
     }
 
@@ -63,6 +64,11 @@ impl Report {
         }
         if !self.kept.is_empty() {
             parts.push(format!("The restore kept this cluster's own:{}", existing::list(&self.kept)));
+        }
+        if self.kept.iter().any(|item| item.kind.ends_with("user")) {
+            let users = "A kept user has only the personal access tokens from this cluster. A user whom the backup blocks is \
+                         blocked again instead.";
+            parts.push(users.to_owned());
         }
         if !self.pending.is_empty() {
             let steps: String = self.pending.iter().map(|step| format!("\n  - {step}")).collect();

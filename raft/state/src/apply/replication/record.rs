@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use trow_raft_types::command::{DISMISS_LEVEL, SHARED_RECORD_LEVEL};
+use trow_raft_types::command::SHARED_RECORD_LEVEL;
 use trow_raft_types::replication::RULES_MAX;
 use trow_raft_types::{Digest, Reference, RepoName};
 
@@ -46,7 +46,9 @@ pub(in crate::apply) fn deletion(
             Some(seen) if !seen.is_local => (seen.digest, false, seen.mapping),
             Some(_) => (digest, true, None),
             // The source may have the same image, although no pass has found it yet.
-            None if !rule.is_finished && covers(writer, cx, &rule, repo)? => (digest, true, None),
+            None if !rule.is_finished && writer.has(Table::RuleRepo, &repo_key(rule.id, repo))? => {
+                (digest, true, None)
+            }
             None => continue,
         };
         let deletion = ChangeInfo { index: cx.index, time: cx.time, at: cx.now, by: cx.actor.to_owned() };
@@ -54,17 +56,6 @@ pub(in crate::apply) fn deletion(
         writer.put_row(Table::Seen, &seen_key(record.ids[0], repo, reference), &seen)?;
     }
     Ok(())
-}
-
-/// Returns whether a rule has found a repository, or has queued its listing.
-fn covers(
-    writer: &Writer<'_>,
-    cx: &Context<'_>,
-    rule: &RuleRow,
-    repo: &RepoName,
-) -> Result<bool, StateError> {
-    let key = repo_key(rule.id, repo);
-    Ok(writer.has(Table::RuleRepo, &key)? || (cx.level >= DISMISS_LEVEL && writer.has(Table::Queue, &key)?))
 }
 
 /// Records that manifests and blobs were purged. Like the purge, this applies to all repositories.
