@@ -41,7 +41,7 @@ pub trait Rules: Send + Sync {
     ) -> BoxFuture<'a, Result<(), String>>;
 }
 
-/// The progress of a cluster's migrations, which it reports to the rules that copy from it.
+/// The progress of a migration, which a cluster reports in its lists to the rules that copy from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Progress {
     /// Everything that the last pass found has arrived.
@@ -66,6 +66,9 @@ pub struct Migrations(Option<Arc<dyn Rules>>);
 
 /// The old registry's side of one repository.
 pub trait Source: Send + Sync {
+    /// Returns the progress of the repository's migration.
+    fn progress(&self) -> Progress;
+
     /// Returns a manifest that has not been copied, and queues its copy. With `is_head`, the bytes may be omitted.
     fn manifest<'a>(
         &'a self,

@@ -1,6 +1,6 @@
 //! The node's components that all rules use.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -16,7 +16,7 @@ use trow_cache::upstream::remote::{Remote, RemoteSettings};
 use trow_cache::upstream::{Purpose, ViaName};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{Digest, RepoName};
+use trow_raft_types::{Digest, RepoName, Tag};
 
 use crate::error::CopyError;
 use crate::metrics::RelayCounters;
@@ -79,6 +79,10 @@ pub(crate) struct RemoteClients {
     pub(crate) relayed_tags: RecentTags,
     /// The blobs that this node has recently downloaded from the remote.
     pub(crate) downloaded: Mutex<HashSet<Digest>>,
+    /// The repositories for which the remote has twice had no list of referrers.
+    pub(crate) without_referrers: Mutex<HashSet<RepoName>>,
+    /// The attachment tags in each repository's last listing that tag filters kept it from queuing.
+    pub(crate) listed_attachments: Mutex<HashMap<RepoName, BTreeSet<Tag>>>,
 }
 
 impl Context {
@@ -92,6 +96,8 @@ impl Context {
                 RemoteClients {
                     bandwidth: RateLimiter::new(settings.bandwidth),
                     downloaded: Mutex::default(),
+                    without_referrers: Mutex::default(),
+                    listed_attachments: Mutex::default(),
                     recent_tags: RecentTags::default(),
                     relayed_tags: RecentTags::default(),
                     settings,

@@ -23,7 +23,7 @@ use trow_raft_types::{Digest, Reference};
 use crate::blob;
 use crate::context::DOWNLOADS;
 use crate::error::CopyError;
-use crate::repository::{DEPTH_MAX, Repo, not_served};
+use crate::repository::{DEPTH_MAX, Repo, not_served, twice};
 
 /// The maximum number of manifests in one image, with its attachments.
 const MANIFESTS_MAX: usize = 10_000;
@@ -130,6 +130,7 @@ impl Job<'_> {
                 }
                 action = match (&reference, decision) {
                     (Reference::Tag(_), Decision::Copy) if self.may_move(&reference, local, digest)? => {
+                        self.check_platforms(&reference, local, digest)?;
                         CopyAction::Tag
                     }
                     (Reference::Tag(_), Decision::Copy | Decision::Conflict) => CopyAction::Conflict,
@@ -288,6 +289,29 @@ impl Job<'_> {
         .boxed()
     }
 
+    /// Fails if a tag would move from a complete image to an index that lacks a platform, unless that is approved.
+    fn check_platforms(
+        &self,
+        reference: &Reference,
+        local: LocalState,
+        new: Digest,
+    ) -> Result<(), CopyError> {
+        let Some(old) =
+            local.target.filter(|_| self.approved_at.is_none() && !self.referrers_indexes.contains(&new))
+        else {
+            return Ok(());
+        };
+        match (self.repo.absent_child(old)?, self.repo.absent_child(new)?) {
+            (None, Some(child)) => Err(CopyError::Broken(format!(
+                "the source lacks the manifest {child} of the new index, so the tag keeps its complete image: to move it \
+                 anyway, run `trow replication approve {} {}`",
+                self.repo.rule.rule.name,
+                self.repo.item(reference.clone())
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     /// Fails for an index with `unserved` children, until the source has responded in the same way for a while.
     fn check_children(&self, unserved: &[Digest]) -> Result<(), CopyError> {
         let Some(first) = unserved.first() else { return Ok(()) };
@@ -346,7 +370,8 @@ async fn copy_blobs(
     let all: Vec<(Digest, bool)> =
         manifest.blobs.iter().map(|digest| (*digest, true)).chain(foreign).collect();
     let copies = stream::iter(all).map(|(digest, is_required)| async move {
-        match blob::copy(repo, digest, sizes[&digest]).await? {
+        let copy = || blob::copy(repo, digest, sizes[&digest]);
+        match if is_required { copy().await? } else { twice(copy).await? } {
             None if is_required => Err(blob::absent(&digest)),
             downloaded => Ok(downloaded.unwrap_or(0)),
         }

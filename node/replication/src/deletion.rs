@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use trow_raft_types::command::DISMISS_LEVEL;
-use trow_raft_types::replication::{QueueCause, WorkItem};
-use trow_raft_types::{Reference, RepoName};
+use trow_raft_types::replication::{RuleStep, WorkItem};
+use trow_raft_types::{Digest, Reference, RepoName};
 
 use crate::Replication;
 use crate::context::Context;
@@ -39,19 +39,14 @@ pub(crate) async fn prepare(
     }
 }
 
-/// Queues the listing of a repository that its `copy` rule has not found yet. Its deletions are recorded from then on.
+/// Makes a `copy` rule record the deletions in a repository that it has not found yet.
 async fn start_recording(cx: &Arc<Context>, repo: &RepoName) -> Result<(), CopyError> {
     let Some((Repo { rule, .. }, _)) = Repo::owned(cx, repo)? else { return Ok(()) };
-    let listing = WorkItem::listing(repo);
-    let is_recorded = {
-        let view = cx.metadata.local();
-        view.rule_repo(rule.id, repo)? != Default::default() || view.queued(rule.id, &listing)?.is_some()
-    };
-    // A complete pass has shown that the source lacks the repository.
-    if is_recorded || rule.row()?.caught_up_at > 0 || cx.metadata.check_level(DISMISS_LEVEL).is_err() {
+    let is_new = cx.metadata.local().rule_repo(rule.id, repo)? == Default::default();
+    if !is_new || !cx.metadata.local().repo_exists(repo)? || cx.metadata.check_level(DISMISS_LEVEL).is_err() {
         return Ok(());
     }
-    rule.enqueue(&[listing], QueueCause::Deletion).await
+    rule.commit(RuleStep::Cover(repo.clone())).await
 }
 
 /// Returns the reason to reject the deletion of an image that clients get from the source of a migration.
@@ -67,13 +62,29 @@ async fn only_at_source(relay: &Relay, reference: &Reference) -> Result<Option<S
 }
 
 impl Replication {
-    /// Rejects the purge of an image that only the source of a migration has.
+    /// Rejects the purge of an image or a layer that only the source of a migration has.
     ///
     /// # Errors
-    /// Fails if pulls would still get the image.
-    pub async fn check_purge(&self, repo: &RepoName, reference: &Reference) -> Result<(), RequestError> {
+    /// Fails if pulls would still get it.
+    pub async fn check_purge(
+        &self,
+        repo: &RepoName,
+        reference: Option<&Reference>,
+        layer: Option<&Digest>,
+    ) -> Result<(), RequestError> {
         let Some(relay) = Relay::of(&self.0, repo)? else { return Ok(()) };
-        let rejection = only_at_source(&relay, reference).await.unwrap_or_else(|why| Some(why.to_string()));
+        let rejection = async {
+            match (reference, layer) {
+                (Some(reference), _) => only_at_source(&relay, reference).await,
+                (None, Some(layer)) if relay.is_blob_relayed(layer).await? => Ok(Some(format!(
+                    "{layer} has not been copied, so the migration relays it from its source: delete its images there, \
+                     and see `trow replication status {}`",
+                    relay.repo.rule.rule.name
+                ))),
+                (None, _) => Ok(None),
+            }
+        };
+        let rejection = rejection.await.unwrap_or_else(|why: CopyError| Some(why.to_string()));
         rejection.map_or(Ok(()), |why| Err(RequestError::Conflict(why)))
     }
 

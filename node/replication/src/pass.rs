@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::sleep;
+use trow_api_oci::migration::Progress;
 use trow_api_spec::image::attachment::Subject;
 use trow_cache::upstream::UpstreamError;
+use trow_cache::upstream::remote::Listing;
 use trow_raft_consensus::blocking;
 use trow_raft_state::StateError;
 use trow_raft_state::replication::{Lane, QueueRow};
@@ -33,7 +35,7 @@ pub(crate) async fn start(rule: Arc<RuleHandle>, is_requested: bool) -> Result<(
     rule.commit(RuleStep::BeginPass).await?;
     // That may have consumed the request of a new policy. The next worker repeats a pass that has not read the catalog.
     rule.ensure_current()?;
-    let (names, selector) = (source_repositories(&rule).await?, rule.clone());
+    let (names, selector) = (source_repositories(&rule).await?.0, rule.clone());
     let listings = blocking(move || {
         let mut listings = Vec::new();
         for local in names.iter().filter_map(|name| selector.rule.local_name(name)) {
@@ -46,13 +48,15 @@ pub(crate) async fn start(rule: Arc<RuleHandle>, is_requested: bool) -> Result<(
 }
 
 /// Returns the names that the rule selects: from the catalog, from the rule itself, and from earlier work. The last
-/// kind covers a catalog that is incomplete.
-pub(crate) async fn source_repositories(rule: &Arc<RuleHandle>) -> Result<BTreeSet<String>, CopyError> {
-    let (mut names, remote) = (Vec::new(), &rule.rule.remote);
+/// kind covers a catalog that is incomplete. Also returns what the catalog says about the source's own migration.
+pub(crate) async fn source_repositories(
+    rule: &Arc<RuleHandle>,
+) -> Result<(BTreeSet<String>, Option<Progress>), CopyError> {
+    let (mut names, mut migration, remote) = (Vec::new(), None, &rule.rule.remote);
     if rule.rule.reads_catalog() {
         let advice = "use credentials that may read it, or set `catalog: false` and name the repositories";
-        names = match rule.remote()?.background.catalog().await {
-            Ok(Some(names)) => names,
+        Listing { names, migration } = match rule.remote()?.background.catalog().await {
+            Ok(Some(listing)) => listing,
             Ok(None) => {
                 return Err(CopyError::Rejected(format!("remote {remote}: it has no catalog; {advice}")));
             }
@@ -70,7 +74,7 @@ pub(crate) async fn source_repositories(rule: &Arc<RuleHandle>) -> Result<BTreeS
         let earlier = view.expected_repos(rule.id)?;
         let earlier = earlier.iter().filter_map(|local| Some(rule.rule.source_name(local)?.to_string()));
         let selected = names.into_iter().filter(|name| rule.rule.selects(name));
-        Ok(selected.chain(rule.rule.named_repos()).chain(earlier).collect())
+        Ok((selected.chain(rule.rule.named_repos()).chain(earlier).collect(), migration))
     })
     .await
 }
@@ -111,7 +115,8 @@ pub(crate) async fn list(repo: &Repo, queued: &QueueRow) -> Result<(), CopyError
 /// Returns the references that are new or have changed at the source.
 async fn compare(repo: &Repo, list: TagList) -> Result<BTreeSet<Reference>, CopyError> {
     let lister = repo.clone();
-    let (mut differing, mut checks) = blocking(move || plan(&lister, list)).await?;
+    let Plan { unseen: mut differing, mut checks, attachments } =
+        blocking(move || plan(&lister, list)).await?;
     // This holds for one listing. A proxy may be at fault, and other repositories may have the API.
     if lacks_referrers_api(repo, &checks).await? {
         if repo.has_referrers_api()? {
@@ -132,6 +137,11 @@ async fn compare(repo: &Repo, list: TagList) -> Result<BTreeSet<Reference>, Copy
         let listed = repo.tags().await?.unwrap_or_default().tags;
         differing.extend(listed.into_iter().filter(|tag| unserved.contains(tag)).map(Reference::Tag));
     }
+    let mut listed = repo.rule.remote()?.listed_attachments.lock();
+    listed.remove(&repo.local);
+    listed.extend(
+        (!differing.is_empty() && !attachments.is_empty()).then(|| (repo.local.clone(), attachments)),
+    );
     Ok(differing)
 }
 
@@ -150,8 +160,17 @@ async fn lacks_referrers_api(repo: &Repo, checks: &[Check]) -> Result<bool, Copy
         && matches!(repo.resolve(&Reference::Digest(subject)).await, Ok(Some(_))))
 }
 
-/// Returns the references that were never seen, and the checks for all others.
-fn plan(repo: &Repo, list: TagList) -> Result<(BTreeSet<Reference>, Vec<Check>), StateError> {
+/// What to do about a tag list.
+struct Plan {
+    /// The references that were never seen.
+    unseen: BTreeSet<Reference>,
+    /// The checks for all others.
+    checks: Vec<Check>,
+    /// The attachment tags that are wanted only if their subject is copied.
+    attachments: BTreeSet<Tag>,
+}
+
+fn plan(repo: &Repo, list: TagList) -> Result<Plan, StateError> {
     let (view, mut checks, mut subjects) = (repo.view(), Vec::new(), BTreeSet::new());
     let seen = repo.seen()?;
     for reference in &seen {
@@ -162,9 +181,11 @@ fn plan(repo: &Repo, list: TagList) -> Result<(BTreeSet<Reference>, Vec<Check>),
         let absent = row.children.into_iter().map(Reference::Digest).filter(|child| !seen.contains(child));
         checks.extend(absent.map(Check::Reference));
     }
-    let (selected, mut attachments) = repo.rule.rule.select_tags(list.tags);
-    attachments.retain(|tag| Subject::from_tag_name(tag).is_some_and(|subject| subjects.contains(&subject)));
-    let tags = selected.into_iter().chain(attachments).map(Reference::Tag);
+    let (selected, attachments) = repo.rule.rule.select_tags(list.tags);
+    let is_wanted =
+        |tag: &Tag| Subject::from_tag_name(tag).is_some_and(|subject| subjects.contains(&subject));
+    let (wanted, attachments): (BTreeSet<Tag>, _) = attachments.into_iter().partition(is_wanted);
+    let tags = selected.into_iter().chain(wanted).map(Reference::Tag);
     let listed: BTreeSet<Reference> = tags.chain(list.digests.into_iter().map(Reference::Digest)).collect();
     let mut unseen = BTreeSet::new();
     for reference in listed {
@@ -173,13 +194,16 @@ fn plan(repo: &Repo, list: TagList) -> Result<(BTreeSet<Reference>, Vec<Check>),
             false => drop(unseen.insert(reference)),
         }
     }
-    Ok((unseen, checks))
+    Ok(Plan { unseen, checks, attachments })
 }
 
 /// If the request fails for one image only, that image is queued, and fails there.
 async fn run_check(repo: &Repo, check: Check) -> Result<Checked, CopyError> {
     let (reference, error) = match check {
         Check::Reference(reference) => match (repo.resolve(&reference).await, reference) {
+            (Ok(None), reference) if repo.is_dismissed(&reference)? => {
+                return Ok(Checked::Differing(Vec::new()));
+            }
             (Ok(None), Reference::Tag(tag)) => return Ok(Checked::Unserved(tag)),
             (Ok(source), reference) => {
                 let is_new = source.is_some() && source != repo.state(&reference)?.seen;
@@ -187,7 +211,7 @@ async fn run_check(repo: &Repo, check: Check) -> Result<Checked, CopyError> {
             }
             (Err(error), reference) => (reference, error),
         },
-        Check::Referrers(subject) => match repo.find_referrers(&subject).await {
+        Check::Referrers(subject) => match repo.find_referrers(&subject, false).await {
             Ok(referrers) => {
                 let mut unseen = Vec::new();
                 for referrer in referrers.into_iter().map(Reference::Digest) {

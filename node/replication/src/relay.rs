@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use trow_api_oci::ByteStream;
-use trow_api_oci::migration::{Source, SourceError, SourceManifest, SourceResult};
+use trow_api_oci::migration::{Progress, Source, SourceError, SourceManifest, SourceResult};
 use trow_api_policy::replication::Mode;
 use trow_api_spec::image::attachment::Subject;
 use trow_api_spec::manifest::parse::ParsedManifest;
@@ -23,7 +23,7 @@ use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
 use crate::context::Context;
 use crate::error::CopyError;
-use crate::repository::{Repo, TagList, not_served};
+use crate::repository::{Repo, TagList, not_served, twice};
 
 /// How far the recorded time of the last relayed pull may fall behind, in milliseconds.
 const RELAYED_AT_RESOLUTION: u64 = 60_000;
@@ -53,7 +53,13 @@ impl Relay {
         }
         let is_queued =
             self.repo.view().queued(self.repo.rule.id, &self.repo.item(reference.clone()))?.is_some();
-        Ok(self.resolve(reference).await.map_or(is_queued, |found| found.is_some()))
+        Ok(twice(|| self.resolve(reference)).await.map_or(is_queued, |found| found.is_some()))
+    }
+
+    /// Returns whether pulls get a blob from the source. A source that fails does not prevent the purge of a local one.
+    pub(crate) async fn is_blob_relayed(&self, digest: &Digest) -> Result<bool, CopyError> {
+        let is_local = self.repo.view().blob(digest)?.is_some() || self.repo.is_purged(digest, 0)?;
+        Ok(!is_local && twice(|| self.size(digest)).await?.is_some())
     }
 
     fn remote(&self) -> Result<&Remote, CopyError> {
@@ -233,8 +239,10 @@ impl Relay {
         if !self.is_incomplete()? && !self.is_unseen(&Reference::Digest(*subject))? {
             return Ok(Vec::new());
         }
-        let mut all =
-            self.repo.absent_if_unknown(self.remote()?.referrers(&self.repo.source, subject).await).await?;
+        let request = || async {
+            self.repo.absent_if_unknown(self.remote()?.referrers(&self.repo.source, subject).await).await
+        };
+        let mut all = if self.repo.has_referrers_api()? { twice(request).await? } else { request().await? };
         // Clients see that this registry has the referrers API, so they do not look at the source's fallback tag.
         if let (None, Ok(tag)) = (&all, Subject::of(subject).to_string().parse()) {
             let index = self.fetch(&Reference::Tag(tag)).await?.filter(|index| index.digest != *subject);
@@ -251,6 +259,12 @@ impl Relay {
 }
 
 impl Source for Relay {
+    fn progress(&self) -> Progress {
+        let is_complete =
+            self.has_caught_up && self.is_incomplete().is_ok_and(|is_incomplete| !is_incomplete);
+        if is_complete { Progress::CaughtUp } else { Progress::Incomplete }
+    }
+
     fn manifest<'a>(
         &'a self,
         reference: &'a Reference,

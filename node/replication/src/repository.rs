@@ -1,10 +1,12 @@
 //! One repository under a rule, on both sides.
 
 mod denials;
+mod referrers;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use trow_api_oci::migration::Progress;
 use trow_api_oci::registry::blob::visible_size;
 use trow_api_spec::manifest::parse::{ParsedManifest, parse};
 use trow_cache::upstream::remote::Remote;
@@ -24,6 +26,9 @@ pub(crate) use denials::RecentTags;
 pub(crate) const DEPTH_MAX: usize = 16;
 /// A repository that need not exist. Any response but a server error shows that the source works.
 const PROBE_REPO: &str = "trow/probe";
+
+/// The source's response to a request for a tag list.
+pub(crate) type TagResponse = Result<Option<Vec<String>>, UpstreamError>;
 
 /// A local repository and its source. Cheap to clone.
 #[derive(Clone)]
@@ -107,6 +112,14 @@ impl Repo {
         Ok(self.view().seen(&self.rule.record()?, &self.local, reference)?.and_then(|seen| seen.deletion))
     }
 
+    /// Returns whether a copied reference was dismissed, and has not changed since.
+    pub(crate) fn is_dismissed(&self, reference: &Reference) -> Result<bool, StateError> {
+        Ok(self
+            .view()
+            .seen(&self.rule.record()?, &self.local, reference)?
+            .is_some_and(|seen| seen.is_dismissed))
+    }
+
     /// Returns whether a manifest or blob was purged after the log index `after`, and is not here as a manifest again.
     pub(crate) fn is_purged(&self, digest: &Digest, after: u64) -> Result<bool, StateError> {
         Ok(self.purged_at(digest)? > after && self.view().manifest(&self.local, digest)?.is_none())
@@ -136,6 +149,16 @@ impl Repo {
         parse(*digest, Some(&row.media_type), bytes)
             .map(Some)
             .map_err(|error| unsupported(digest, error.message()))
+    }
+
+    /// Returns a manifest below a local one that the repository lacks.
+    pub(crate) fn absent_child(&self, root: Digest) -> Result<Option<Digest>, StateError> {
+        let (view, mut unvisited, mut seen) = (self.view(), vec![root], BTreeSet::new());
+        while let Some(digest) = unvisited.pop() {
+            let Some(row) = view.manifest(&self.local, &digest)? else { return Ok(Some(digest)) };
+            unvisited.extend(row.children.into_iter().filter(|child| seen.insert(*child)));
+        }
+        Ok(None)
     }
 
     /// Returns the source's digest for a reference.
@@ -186,49 +209,6 @@ impl Repo {
         parsed.map_err(|error| unsupported(digest, error.message()))
     }
 
-    /// Returns the digests of a manifest's referrers at the source, or `None` if it has no referrers API.
-    pub(crate) async fn referrers(&self, subject: &Digest) -> Result<Option<Vec<Digest>>, CopyError> {
-        let found = self.remote()?.referrers(&self.source, subject).await?;
-        if found.is_none()
-            && self.has_referrers_api()?
-            && self.resolve(&Reference::Digest(*subject)).await?.is_some()
-        {
-            return Err(self.no_referrers_api());
-        }
-        Ok(found.map(|all| all.into_iter().map(|(digest, _)| digest).collect()))
-    }
-
-    /// Like [`Repo::referrers`], and records if the source has that API. Only an empty list shows that it does not
-    /// use 404 for a manifest without referrers.
-    pub(crate) async fn find_referrers(&self, subject: &Digest) -> Result<Vec<Digest>, CopyError> {
-        let found = self.referrers(subject).await?;
-        if found.as_ref().is_some_and(Vec::is_empty) && !self.has_referrers_api()? {
-            self.record_served(SourceList::Referrers).await?;
-        }
-        Ok(found.unwrap_or_default())
-    }
-
-    /// Returns whether the source has served the referrers API to this rule, or to another with the same source.
-    pub(crate) fn has_referrers_api(&self) -> Result<bool, StateError> {
-        let (view, own) = (self.view(), &self.rule.rule);
-        for rule in self.rule.policy.rules.iter().filter(|rule| rule.has_same_source(own, &self.local)) {
-            if let Some(row) = view.rule(&rule.name)?
-                && view.rule_repo(row.id, &self.local)?.has_referrers_api
-            {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    pub(crate) fn no_referrers_api(&self) -> CopyError {
-        CopyError::Rejected(format!(
-            "the remote {} has served the referrers API for {}, but no longer does, so signatures could be missed: check \
-             the proxy in front of it",
-            self.rule.rule.remote, self.source
-        ))
-    }
-
     async fn record_served(&self, list: SourceList) -> Result<(), CopyError> {
         if self.rule.cx.metadata.check_level(DISMISS_LEVEL).is_err() {
             return Ok(());
@@ -253,10 +233,7 @@ impl Repo {
     }
 
     /// Returns whether the repository was dismissed, and this response for its tags does not show that it is back.
-    pub(crate) fn is_still_dismissed(
-        &self,
-        names: &Result<Option<Vec<String>>, UpstreamError>,
-    ) -> Result<bool, StateError> {
+    pub(crate) fn is_still_dismissed(&self, names: &TagResponse) -> Result<bool, StateError> {
         let is_absent = match names {
             Ok(names) => names.as_ref().is_none_or(Vec::is_empty),
             Err(error) => matches!(error, UpstreamError::Denied(_)),
@@ -265,11 +242,17 @@ impl Repo {
     }
 
     /// Requests the source's tag list, which supersedes the one that explains denials.
-    pub(crate) async fn list_tags(&self) -> Result<Result<Option<Vec<String>>, UpstreamError>, CopyError> {
+    pub(crate) async fn list_tags(&self) -> Result<TagResponse, CopyError> {
+        Ok(self.tag_listing().await?.0)
+    }
+
+    /// Like [`Repo::list_tags`], with what the list says about the source's own migration.
+    pub(crate) async fn tag_listing(&self) -> Result<(TagResponse, Option<Progress>), CopyError> {
         let clients = self.rule.remote()?;
-        let tags = clients.background.tags(&self.source).await;
+        let listing = clients.background.tag_listing(&self.source).await;
         clients.recent_tags.forget(&self.source);
-        Ok(tags)
+        let migration = listing.as_ref().ok().and_then(|listing| listing.as_ref()?.migration);
+        Ok((listing.map(|listing| listing.map(|listing| listing.names)), migration))
     }
 
     /// Returns the error for a 404 in place of the tag list of a repository that should exist.
@@ -324,6 +307,17 @@ impl Repo {
             _ => None,
         };
         outage.map_or(error, |why| CopyError::Outage(why, Default::default()))
+    }
+}
+
+/// Sends a request, and repeats it if the source responds with 404.
+pub(crate) async fn twice<T, F>(request: impl Fn() -> F) -> Result<Option<T>, CopyError>
+where
+    F: Future<Output = Result<Option<T>, CopyError>>,
+{
+    match request().await? {
+        None => request().await,
+        found => Ok(found),
     }
 }
 

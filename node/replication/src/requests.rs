@@ -26,7 +26,7 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long `run` looks for its names at the source. Those that it cannot check in time are queued.
 pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The number of names that it looks for at a time.
-const LOOKUPS: usize = 16;
+pub(crate) const LOOKUPS: usize = 16;
 /// How long `finish` waits for images that were queued during the verification.
 const LATE_COPY_TIMEOUT: Duration = Duration::from_secs(15);
 

@@ -16,12 +16,12 @@ use trow_api_oci::migration::Progress;
 use trow_api_policy::replication::Mode;
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_types::name::CACHED_PREFIX;
-use trow_raft_types::{Digest, Reference, RepoName, Tag};
+use trow_raft_types::{Digest, Reference, Tag};
 
 use crate::error::CopyError;
 use crate::ownership::Owners;
 use crate::pass;
-use crate::repository::{DEPTH_MAX, Repo, TagList};
+use crate::repository::{DEPTH_MAX, Repo, TagList, twice};
 use crate::rule::RuleHandle;
 use image::{Checker, Verdict};
 
@@ -38,13 +38,14 @@ struct Verification {
     /// The blobs whose replicas were found, or whose size is counted.
     blobs: Mutex<HashSet<Digest>>,
     has_checked_case: AtomicBool,
+    has_dismissed: AtomicBool,
 }
 
 /// Starts a verification, which ends when the stream is dropped.
 pub(crate) fn start(rule: Arc<RuleHandle>) -> impl Stream<Item = VerifyEvent> {
     let (events, mut receiver) = mpsc::channel(64);
-    let (counts, notes, blobs, has_checked_case) = Default::default();
-    let verification = Verification { rule, events, counts, notes, blobs, has_checked_case };
+    let (counts, notes, blobs, has_checked_case, has_dismissed) = Default::default();
+    let verification = Verification { rule, events, counts, notes, blobs, has_checked_case, has_dismissed };
     tokio::spawn(async move {
         let counts = || *verification.counts.lock();
         let progress = async {
@@ -64,8 +65,8 @@ pub(crate) fn start(rule: Arc<RuleHandle>) -> impl Stream<Item = VerifyEvent> {
 impl Verification {
     async fn run(&self) {
         let (rule, remote) = (&self.rule.rule, format!("remote {}", self.rule.rule.remote));
-        let mut names = match pass::source_repositories(&self.rule).await {
-            Ok(names) => names,
+        let (mut names, migration) = match pass::source_repositories(&self.rule).await {
+            Ok(found) => found,
             Err(error) => return self.report(remote, Verdict(VerifyResult::Failed, error.to_string())).await,
         };
         // These are normally the cached upstream images of another Trow.
@@ -86,12 +87,12 @@ impl Verification {
             let why = "no repository matches the rule: check `repos`, and that the credentials may list the repositories";
             return self.report(remote, Verdict(VerifyResult::Failed, why.to_owned())).await;
         }
-        if let Some(repo) = names.iter().find_map(|name| name.parse().ok()) {
-            self.check_source_migration(&repo).await;
-        }
+        self.check_source_migration(&remote, migration).await;
         stream::iter(names).for_each_concurrent(REPOSITORIES_AT_ONCE, |name| self.repository(name)).await;
         let counts = *self.counts.lock();
-        if counts.same + counts.changed_here + counts.problems() == 0 {
+        if counts.same + counts.changed_here + counts.problems() == 0
+            && !self.has_dismissed.load(Ordering::Relaxed)
+        {
             let why =
                 "no image matches the rule: check its filters, and that the credentials may list the tags";
             self.report(remote, Verdict(VerifyResult::Failed, why.to_owned())).await;
@@ -122,21 +123,18 @@ impl Verification {
     }
 
     /// Reports a source that is a Trow cluster under migration, which lists only the images that it has copied.
-    async fn check_source_migration(&self, repo: &RepoName) {
-        let Ok(remote) = self.rule.remote() else { return };
+    async fn check_source_migration(&self, name: &str, migration: Option<Progress>) {
         let why = "the source is itself being migrated, and does not list the images that it has not copied";
-        match remote.background.migration(repo).await {
-            Ok(Some(Progress::Incomplete)) => {
-                let verdict = Verdict(VerifyResult::Failed, format!("{why}: finish its migration first"));
-                self.report(format!("remote {}", self.rule.rule.remote), verdict).await;
+        match migration {
+            Some(Progress::Incomplete) => {
+                let verdict =
+                    Verdict(VerifyResult::Failed, format!("{why}: let its migration catch up first"));
+                self.report(name.to_owned(), verdict).await;
             }
-            Ok(Some(Progress::CaughtUp)) => {
+            Some(Progress::CaughtUp) => {
                 self.note(format!("{why}, although its last pass was complete")).await
             }
-            Ok(None) => {}
-            Err(error) => {
-                self.note(format!("failed to check whether the source is being migrated: {error}")).await
-            }
+            None => {}
         }
     }
 
@@ -172,13 +170,15 @@ impl Verification {
         }
         let reserved = || unsupported("the name is reserved here, or is an upstream prefix: use `prefix`");
         let repo = Repo::new(&self.rule, &local)?.ok_or_else(reserved)?;
-        let names = repo.list_tags().await?;
-        if repo.is_still_dismissed(&names)? {
+        let (names, migration) = repo.tag_listing().await?;
+        self.check_source_migration(local.as_str(), migration).await;
+        let is_dismissed = repo.is_still_dismissed(&names)?;
+        if is_dismissed {
+            self.has_dismissed.store(true, Ordering::Relaxed);
             self.note(format!("{local} was dismissed, and the source still has no tags for it")).await;
-            return Ok(());
         }
         // The catalog may be the only evidence that the repository exists, so a denial is an error.
-        let names = names?;
+        let names = if is_dismissed { Some(Vec::new()) } else { names? };
         if names.is_none() {
             self.report(local.to_string(), repo.no_tag_list().into()).await;
         }
@@ -195,7 +195,7 @@ impl Verification {
         let (selected, mut attachments) = self.rule.rule.select_tags(list.tags);
         let mut next: BTreeSet<Reference> = selected.into_iter().map(Reference::Tag).collect();
         next.extend(list.digests.into_iter().map(Reference::Digest));
-        let mut unlisted = checker.known()?;
+        let mut unlisted = if is_dismissed { checker.queued.clone() } else { checker.known()? };
         unlisted.retain(|reference| !next.contains(reference));
         attachments.retain(|tag| !unlisted.contains(&Reference::Tag(tag.clone())));
         // Each round checks the attachments of the manifests that the previous one found.
@@ -275,7 +275,7 @@ impl Verification {
         if self.has_given_up() {
             return Vec::new();
         }
-        match repo.referrers(&subject).await {
+        match verified_referrers(repo, &subject).await {
             Ok(Some(referrers)) => return referrers,
             Ok(None) => {
                 self.note("the source has no referrers API, so attachments were found by their tags".into())
@@ -301,5 +301,21 @@ impl Verification {
         if self.notes.lock().insert(text.clone()) {
             let _ = self.events.send(VerifyEvent::Note { text }).await;
         }
+    }
+}
+
+/// Like [`Repo::referrers`], but a missing API is also an error if only other repositories have had it.
+async fn verified_referrers(repo: &Repo, subject: &Digest) -> Result<Option<Vec<Digest>>, CopyError> {
+    match repo.referrers(subject, false).await? {
+        None if !repo.remote_has_referrers_api()? => Ok(None),
+        // The source has deleted the manifest.
+        None if twice(|| async { repo.resolve(&Reference::Digest(*subject)).await }).await?.is_none() => {
+            Ok(Some(Vec::new()))
+        }
+        None => Err(CopyError::Rejected(format!(
+            "the remote {} has served the referrers API before, but not for {}: check the proxy in front of it",
+            repo.rule.rule.remote, repo.source
+        ))),
+        found => Ok(found),
     }
 }

@@ -135,6 +135,8 @@ pub enum RuleStep {
     Discard { repo: RepoName, policy: u64 },
     /// Removes an item that the source no longer has. A dismissed repository need not have a tag list.
     Dismiss(WorkItem),
+    /// Records that the rule covers a repository that no pass has found, so that deletions in it are recorded.
+    Cover(RepoName),
     /// Records that the source has served a list, so that a later 404 for it is a failure.
     Served { repo: RepoName, list: SourceList },
 }

@@ -30,7 +30,7 @@ pub const STRICT_MIRROR: HeaderName = HeaderName::from_static("trow-strict-mirro
 /// Marks a request of another cluster's replication rule. It is served only with a quorum, is never relayed, and does
 /// not count as a pull.
 pub const REPLICATION: HeaderName = HeaderName::from_static("trow-replication");
-/// Reports to a replication rule that this cluster is being migrated, and its progress.
+/// Reports to a replication rule that a list is affected by a migration, and its progress.
 pub const MIGRATION: HeaderName = HeaderName::from_static("trow-migration");
 /// Makes the deletion of a manifest fail if a tag or an index started to reference it after this log index.
 pub const IF_UNCHANGED_SINCE: HeaderName = HeaderName::from_static("trow-if-unchanged-since");

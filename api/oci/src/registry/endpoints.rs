@@ -166,7 +166,9 @@ impl Endpoints {
             return Err(Error::new(Problem::Unsupported, why));
         }
         match route {
-            Route::Catalog if reads => tags::catalog(reader, &sender.permissions, query).await,
+            Route::Catalog if reads => {
+                self.with_progress(tags::catalog(reader, &sender.permissions, query).await?, None, head)
+            }
             Route::Attachments if reads => {
                 super::attachments::list(reader, metadata, &sender.permissions, query).await
             }
@@ -176,7 +178,8 @@ impl Endpoints {
                     Some(source) => migration::tolerate(source.tags().await)?,
                     None => Default::default(),
                 };
-                with_warning(tags::list(reader, &repo, query, uncopied).await, warning)
+                let list = with_warning(tags::list(reader, &repo, query, uncopied).await, warning)?;
+                self.with_progress(list, Some(&repo), head)
             }
             Route::Referrers(repo, subject) if reads => {
                 let (uncopied, warning) = match self.source(&repo, head)? {
@@ -257,15 +260,22 @@ impl Endpoints {
             .map_err(|why| Error::new(Problem::Migrating, why))
     }
 
-    /// Handles `GET /v2/`. A replication rule learns from it whether this cluster is being migrated.
-    pub(crate) fn base(&self, head: &Parts) -> Result<Response, Error> {
-        let mut response = axum::Json(serde_json::json!({})).into_response();
-        if head.headers.contains_key(headers::REPLICATION)
-            && let Some(progress) = self.migrations.progress()?
-        {
-            headers::put(&mut response, headers::MIGRATION, progress.as_str());
+    /// Tells a replication rule that the catalog, or the tag list of `repo`, omits what a migration has not copied.
+    fn with_progress(
+        &self,
+        mut list: Response,
+        repo: Option<&RepoName>,
+        head: &Parts,
+    ) -> Result<Response, Error> {
+        let progress = match repo {
+            _ if !head.headers.contains_key(headers::REPLICATION) => None,
+            Some(repo) => self.migrations.source(repo)?.map(|source| source.progress()),
+            None => self.migrations.progress()?,
+        };
+        if let Some(progress) = progress {
+            headers::put(&mut list, headers::MIGRATION, progress.as_str());
         }
-        Ok(response)
+        Ok(list)
     }
 }
 

@@ -10,7 +10,7 @@ use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::upstream::Upstream;
 use chaos_tests::wait::until;
 use serde_json::Value;
-use trow_raft_types::command::{REPLICATION_LEVEL, SHARED_RECORD_LEVEL};
+use trow_raft_types::command::{DISMISS_LEVEL, REPLICATION_LEVEL, SHARED_RECORD_LEVEL};
 
 use super::record::administered;
 use super::writer::Writer;
@@ -34,7 +34,7 @@ pub fn progress(status: &Value) -> Value {
 
 impl Writer {
     /// Leaves a paused rule with a copied tag, a deleted one and a failed one. The deleted tag is 404 only as long as
-    /// the rule remembers it. From level 15 on, there is a purged one too.
+    /// the rule remembers it. From level 15 on, there is a purged one too, and from level 23 on, a dismissed repository.
     pub async fn migration(&mut self, cluster: &Cluster, upstream: &Upstream) -> Result<()> {
         let level = cluster.admin.status(&self.next()).await?["level"].as_u64();
         if level < Some(REPLICATION_LEVEL.into()) {
@@ -51,15 +51,20 @@ impl Writer {
             ensure!(code == 0, "{arguments:?}: {error}");
             Ok(output)
         };
+        let dismisses = level >= Some(DISMISS_LEVEL.into());
+        let (more, repos) = if dismisses { (", moved/gone", 2) } else { ("", 1) };
         for paused in [false, true] {
-            let rule = format!("{{mode: migrate, from: old, repos: [{REPO}], paused: {paused}}}");
+            let rule = format!("{{mode: migrate, from: old, repos: [{REPO}{more}], paused: {paused}}}");
             std::fs::write(&file, format!("version: 1\nrules:\n  move: {rule}\n"))?;
             trow(&["replication", "set", &file.display().to_string()]).await?;
+            if dismisses && !paused {
+                trow(&["replication", "dismiss", "move", "moved/gone"]).await?;
+            }
             let is_idle = async || {
                 let status: Value =
                     serde_json::from_str(&trow(&["replication", "status", "--output=json"]).await?)?;
                 // A copy that is still running when the rule is paused would change the progress later.
-                let (rule, is_done) = (&status["rules"][0], status["rules"][0]["repositories_done"] == 1);
+                let (rule, is_done) = (&status["rules"][0], status["rules"][0]["repositories_done"] == repos);
                 Ok(is_done && (paused || rule["waiting"] == 0 && rule["failed"] == 1))
             };
             until("the repository is copied", Duration::from_secs(60), is_idle).await?;

@@ -10,7 +10,7 @@ use chaos_tests::upstream::{Effect, Kind, Rule};
 use chaos_tests::wait::until;
 use reqwest::Method;
 
-use super::rules::{ANYONE_DELETES, add, add_referrer, index, remote, with_mock};
+use super::rules::{ANYONE_DELETES, add, add_referrer, index, remote, signature_tag, with_mock};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rule_with_a_failed_image_has_not_caught_up_until_it_is_dismissed() {
@@ -31,6 +31,12 @@ async fn a_rule_with_a_failed_image_has_not_caught_up_until_it_is_dismissed() {
         fixture.expect_exit(0, "replication dismiss move app:broken").await?;
         let rule = fixture.rule().await?;
         ensure!(rule["failed"] == 0 && rule["caught_up_at"] != complete, "{rule}");
+
+        // The source still lists this tag.
+        old.rule(Rule::new(Effect::Response(404)).path("app/manifests/1"));
+        ensure!(fixture.pass().await?["failed"] == 1);
+        fixture.expect_exit(0, "replication dismiss move app:1").await?;
+        ensure!(fixture.pass().await?["failed"] == 0);
         fixture.done()
     })
     .await;
@@ -45,6 +51,12 @@ async fn a_dismissed_repository_is_not_expected_until_the_source_lists_its_tags_
         fixture.until_idle().await?;
         fixture.expect_output(1, "replication dismiss move gone", "still lists its tags").await?;
         fixture.expect_output(1, "replication dismiss move typo", "has never found it").await?;
+        let pinned = add(&old, "pinned", "1");
+        old.remove_tag("pinned", "1");
+        old.rule(Rule::new(Effect::Response(403)).path(pinned.blobs[1].0.hex()));
+        fixture.expect_exit(0, &format!("replication run move pinned@{}", pinned.digest)).await?;
+        fixture.expect_output(1, "replication dismiss move pinned", "still serves").await?;
+        old.clear_rules();
         // Like distribution, the source keeps the name in its catalog.
         for status in [404, 403] {
             old.rule(Rule::new(Effect::Response(status)).path("/v2/gone/"));
@@ -201,6 +213,35 @@ async fn an_index_is_copied_without_a_platform_only_after_repeated_failures() {
         fixture.until_rule(WAIT_LIMIT, |rule| rule["failed"] == 0).await?;
         ensure!(fixture.nodes[0].manifest("app", "multi").await?.status == 200);
         ensure!(fixture.findings(1).await? == ["app:multi broken_at_source"]);
+        // A tag that has a complete image keeps it.
+        old.add_manifest("app", Some("amd64"), index(&[&present, &absent]));
+        ensure!(fixture.pass().await?["failed"] == 1);
+        fixture.pulls("app", "amd64", &present).await?;
+        fixture.expect_exit(0, "replication approve move app:amd64").await?;
+        ensure!(fixture.until_idle().await?["failed"] == 0);
+        fixture.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_404_does_not_lose_the_signature_of_a_filtered_tag() {
+    scenario("replication-signature-404", LIMIT, async {
+        let (old, fixture) = with_mock(1).await?;
+        let image = add(&old, "app", "v1");
+        let (tag, referrer) = (signature_tag(&image.digest), add_referrer(&old, "app", &image)?);
+        let signature = add(&old, "app", &tag);
+        old.rule(Rule::new(Effect::Response(404)).path(&*tag).times(1));
+        old.rule(Rule::new(Effect::Response(404)).kind(Kind::Referrers).times(1));
+        fixture.set_rule("mode: copy, tags: ['v*']").await?;
+        fixture.until_rule(WAIT_LIMIT, |rule| rule["caught_up_at"].is_string()).await?;
+        fixture.pulls("app", &tag, &signature).await?;
+        fixture.pulls("app", &referrer.digest.to_string(), &referrer).await?;
+
+        // The evidence for the API outlasts the rule.
+        old.rule(Rule::new(Effect::Response(404)).kind(Kind::Referrers));
+        fixture.set_rule("mode: migrate").await?;
+        fixture.expect_output(1, "replication finish move", "has served the referrers API before").await?;
         fixture.done()
     })
     .await;

@@ -277,6 +277,9 @@ impl Run<'_> {
         let image = self.push_to_source(name.clone(), None)?;
         let manifests = image.parts().map(|digest| digest.to_string()).chain([name.1.clone()]);
         let paths = manifests.map(|reference| format!("{}/manifests/{reference}", name.0));
+        let lists = image.parts().map(|digest| format!("{}/referrers/{digest}", name.0));
+        let paths =
+            paths.chain(lists).chain(["blobs/", "tags/list"].map(|path| format!("{}/{path}", name.0)));
         let path = paths.choose(&mut self.rng).unwrap();
         let status = *[404, 404, 404, 500].choose(&mut self.rng).unwrap();
         eprintln!("one {status} for {path}");

@@ -67,11 +67,11 @@ async fn restore<E>(
 
 pub(crate) async fn purge(r: Request<PurgeImages, Repositories>) -> Result<ImagePurgeResponse, AdminError> {
     let query = r.parameters()?;
-    match &query.image.reference {
-        // A purge of named content is recorded, so a rule cannot undo it.
-        Some(reference) => r.state.replication.check_purge(&query.image.repo, reference).await?,
-        None if query.dry_run || query.layer.is_some() => {}
-        None => replication::check_deletion(&r.state.replication, &query.image).await?,
+    let (reference, layer) = (query.image.reference.as_ref(), query.layer.as_ref());
+    r.state.replication.check_purge(&query.image.repo, reference, layer).await?;
+    // A purge of named content is recorded, so a rule cannot undo it.
+    if !query.dry_run && reference.is_none() && layer.is_none() {
+        replication::check_deletion(&r.state.replication, &query.image).await?;
     }
     r.state.images.deletion(purge::purge(&r.steps(), &r.permissions, query)).await
 }

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
-use trow_api_oci::http::headers::MIGRATION;
 use trow_api_oci::migration::Progress;
 use trow_api_spec::{Host, UpstreamName};
 use trow_raft_types::{Digest, Reference, RepoName};
@@ -44,6 +43,14 @@ pub struct Remote {
     host: Host,
     purpose: Purpose,
     registries: Registries,
+}
+
+/// A catalog or a tag list.
+pub struct Listing {
+    /// The distinct names, sorted.
+    pub names: Vec<String>,
+    /// Set by a Trow cluster that omits what its own migration has not copied.
+    pub migration: Option<Progress>,
 }
 
 impl Remote {
@@ -130,13 +137,18 @@ impl Remote {
     }
 
     /// Lists all repositories, or returns `None` if the remote has no catalog. The names are not validated.
-    pub async fn catalog(&self) -> Result<Option<Vec<String>>, UpstreamError> {
+    pub async fn catalog(&self) -> Result<Option<Listing>, UpstreamError> {
         let name = self.name_of(&"catalog".parse().expect("a valid name"))?;
         self.found(lists::catalog(&*self.registries.registry(&name)?, &name).await, "_catalog")
     }
 
     /// Lists all tags of a repository. The names are not validated.
     pub async fn tags(&self, repo: &RepoName) -> Result<Option<Vec<String>>, UpstreamError> {
+        Ok(self.tag_listing(repo).await?.map(|listing| listing.names))
+    }
+
+    /// Like [`Remote::tags`], with what the remote says about the list.
+    pub async fn tag_listing(&self, repo: &RepoName) -> Result<Option<Listing>, UpstreamError> {
         let name = self.name_of(repo)?;
         let result = lists::tags(&*self.registries.registry(&name)?, &name).await;
         self.found(result, format_args!("{repo}/tags/list"))
@@ -172,15 +184,6 @@ impl Remote {
             ))),
             other => other.map(drop),
         }
-    }
-
-    /// Returns the progress of the remote's own migrations, if it is a Trow cluster that has some. `repo` selects the
-    /// credentials.
-    pub async fn migration(&self, repo: &RepoName) -> Result<Option<Progress>, UpstreamError> {
-        let headers = self.found(self.registries.base_headers(&self.name_of(repo)?).await, "")?;
-        Ok(headers.as_ref().and_then(|headers| headers.get(MIGRATION)).map(|value| {
-            if value == Progress::CaughtUp.as_str() { Progress::CaughtUp } else { Progress::Incomplete }
-        }))
     }
 
     /// Parses the index that clients keep under a tag if a registry has no referrers API.

@@ -6,7 +6,7 @@ use trow_raft_consensus::blocking;
 use trow_raft_types::replication::QueueCause;
 use trow_raft_types::{Digest, Reference};
 
-use super::Job;
+use super::{Job, SPARSE_ATTEMPTS};
 use crate::error::CopyError;
 
 /// Returns whether a reference is the tag of the index that stands in for the referrers API.
@@ -24,11 +24,18 @@ impl Job<'_> {
     /// Copies the referrers of a manifest, and its attachment tags.
     pub(super) async fn attachments(&mut self, subject: Digest, depth: usize) -> Result<(), CopyError> {
         let repo = self.repo;
-        // GitLab resolves the referrers tag to the subject itself, although it has no such tag.
-        let probe =
-            |tag| async move { Ok(repo.resolve(&tag).await?.filter(|found| *found != subject).map(|_| tag)) };
-        let (referrers, tags) =
-            try_join(repo.find_referrers(&subject), try_join_all(tags(&subject).map(probe))).await?;
+        let listed = &repo.rule.remote()?.listed_attachments;
+        let probe = |reference: Reference| async move {
+            let is_listed = |tag| listed.lock().get(&repo.local).is_some_and(|tags| tags.contains(tag));
+            if matches!(&reference, Reference::Tag(tag) if is_listed(tag)) {
+                return Ok(Some(reference));
+            }
+            // GitLab resolves the referrers tag to the subject itself, although it has no such tag.
+            Ok(repo.resolve(&reference).await?.filter(|found| *found != subject).map(|_| reference))
+        };
+        // The source may lack a child that is already here, but only repeated failures can show that.
+        let referrers = repo.find_referrers(&subject, self.queued.attempts < SPARSE_ATTEMPTS);
+        let (referrers, tags) = try_join(referrers, try_join_all(tags(&subject).map(probe))).await?;
         for reference in referrers.into_iter().map(Reference::Digest).chain(tags.into_iter().flatten()) {
             if !self.references.insert(reference.clone()) {
                 continue;

@@ -36,7 +36,7 @@ pub(super) struct Checker<'a> {
     verification: &'a Verification,
     pub(super) repo: &'a Repo,
     /// The references that were waiting or had failed when the check began.
-    queued: BTreeSet<Reference>,
+    pub(super) queued: BTreeSet<Reference>,
     /// The verdict on each manifest that was checked.
     checked: Mutex<HashMap<Digest, Verdict>>,
     /// The manifests whose attachments remain to be checked.

@@ -59,6 +59,8 @@ pub(super) fn set(
         if let Some((_, sibling)) = before.iter().find(|(_, other)| other.remote() == row.remote()) {
             row.records.clone_from(&sibling.records);
         }
+        row.has_referrers_api |=
+            before.iter().any(|(_, other)| other.remote() == row.remote() && other.has_referrers_api);
         // The rule's filters may have changed.
         writer.put_row(
             Table::Rule,
@@ -179,8 +181,10 @@ pub(super) fn step(
         RuleStep::Discard { repo, .. } => self::record::discard(writer, &rule.record(), repo)?,
         RuleStep::Dismiss(item) => {
             Queue { writer, rule: &mut rule }.dismiss(item)?;
+            self::record::dismiss(writer, &rule.record(), item)?;
             record(writer, RuleAction::Dismissed, Some(item));
         }
+        RuleStep::Cover(repo) => Queue { writer, rule: &mut rule }.cover(repo)?,
         RuleStep::Served { repo, list } => Queue { writer, rule: &mut rule }.served(repo, *list)?,
     }
     advance_pass(cx, &mut rule);
@@ -258,7 +262,7 @@ fn settle(
             let (deletion, subject) = old.map(|old| (old.deletion, old.subject)).unwrap_or_default();
             let has_mapping = cx.level >= SHARED_RECORD_LEVEL && matches!(reference, Reference::Tag(_));
             let mapping = has_mapping.then(|| rule.mapping());
-            let seen = Seen { digest, is_local: false, deletion, subject, mapping };
+            let seen = Seen { digest, is_local: false, deletion, subject, mapping, is_dismissed: false };
             writer.put_row(Table::Seen, &seen_key(record.ids[0], repo, reference), &seen)?;
         }
         None if current.target.is_none() && (completes.is_none() || cx.level < SHARED_RECORD_LEVEL) => {

@@ -38,6 +38,8 @@ pub struct Seen {
     pub subject: Option<Digest>,
     /// For a tag, how the rule that handled it maps the source's names to local ones. Separate records lack this.
     pub mapping: Option<String>,
+    /// Whether an administrator has confirmed since then that the source no longer serves it.
+    pub is_dismissed: bool,
 }
 
 impl Row for Seen {
@@ -47,6 +49,7 @@ impl Row for Seen {
     fn encode(&self) -> Vec<u8> {
         let mut details = proto::SeenDetails {
             is_local: self.is_local,
+            is_dismissed: self.is_dismissed,
             subject: self.subject.as_ref().map(key::digest).unwrap_or_default().into(),
             mapping: self.mapping.clone(),
             ..Default::default()
@@ -59,10 +62,10 @@ impl Row for Seen {
 
     fn decode(bytes: &[u8]) -> Option<Seen> {
         let (digest, rest) = key::split_digest(bytes)?;
-        let proto::SeenDetails { index, time, at, by, is_local, subject, mapping } =
+        let proto::SeenDetails { index, time, at, by, is_local, subject, mapping, is_dismissed } =
             prost::Message::decode(rest).ok()?;
         let deletion = (index > 0).then_some(ChangeInfo { index, time, at, by });
-        Some(Seen { digest, is_local, deletion, subject: key::only_digest(&subject), mapping })
+        Some(Seen { digest, is_local, deletion, subject: key::only_digest(&subject), mapping, is_dismissed })
     }
 }
 
@@ -103,7 +106,7 @@ impl Record {
     }
 
     /// Returns a row with its key prefix.
-    fn find(
+    pub(crate) fn find(
         &self,
         rows: &impl Rows,
         repo: &RepoName,

@@ -253,7 +253,14 @@ fn separate_records_are_written_as_before_and_merge_when_the_level_rises() {
     drop_orphans(&mut bench);
     assert_eq!(
         seen(&bench),
-        Some(Seen { digest: image.digest, is_local: false, deletion: None, subject: None, mapping: None })
+        Some(Seen {
+            digest: image.digest,
+            is_local: false,
+            deletion: None,
+            subject: None,
+            mapping: None,
+            is_dismissed: false
+        })
     );
 }
 

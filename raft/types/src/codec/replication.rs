@@ -37,6 +37,7 @@ pub(super) fn encode(step: &RuleStep) -> Step {
         RuleStep::Discard { repo, policy } => {
             Step::Discard(proto::DiscardRecord { repo: repo.to_string(), policy: *policy })
         }
+        RuleStep::Cover(repo) => Step::Cover(repo.to_string()),
         RuleStep::Dismiss(item) => Step::Dismiss(encode_item(item)),
         RuleStep::Served { repo, list } => {
             Step::Served(proto::ServedList { repo: repo.to_string(), list: *list as u32 })
@@ -68,6 +69,7 @@ pub(super) fn decode(step: Option<Step>) -> Result<RuleStep, CodecError> {
         Step::Finish(_) => RuleStep::Finish,
         Step::Widen(_) => RuleStep::Widen,
         Step::Discard(it) => RuleStep::Discard { repo: decode::repo(&it.repo)?, policy: it.policy },
+        Step::Cover(repo) => RuleStep::Cover(decode::repo(&repo)?),
         Step::Dismiss(item) => RuleStep::Dismiss(decode_item(Some(item))?),
         Step::Served(it) => RuleStep::Served {
             repo: decode::repo(&it.repo)?,
@@ -173,6 +175,7 @@ mod tests {
             RuleStep::Listed { repo: repo.clone(), completes: 6 },
             RuleStep::Skip(item.clone()),
             RuleStep::Dismiss(item.clone()),
+            RuleStep::Cover(repo.clone()),
             RuleStep::Served { repo: repo.clone(), list: SourceList::Tags },
             RuleStep::Served { repo: repo.clone(), list: SourceList::Referrers },
             RuleStep::Fail { item, reason: "why".into(), retry_at: 7 },

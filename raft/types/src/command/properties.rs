@@ -200,7 +200,7 @@ impl Command {
 impl RuleStep {
     fn level(&self) -> u32 {
         match self {
-            RuleStep::Dismiss(_) | RuleStep::Served { .. } => DISMISS_LEVEL,
+            RuleStep::Dismiss(_) | RuleStep::Cover(_) | RuleStep::Served { .. } => DISMISS_LEVEL,
             RuleStep::Widen | RuleStep::Discard { .. } => SHARED_RECORD_LEVEL,
             RuleStep::Settle(_)
             | RuleStep::Queue { .. }
@@ -237,6 +237,7 @@ impl RuleStep {
             | RuleStep::Widen
             | RuleStep::Discard { .. }
             | RuleStep::Dismiss(_)
+            | RuleStep::Cover(_)
             | RuleStep::Served { .. } => None,
         }
     }

@@ -7,10 +7,13 @@ use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method};
 use serde::Deserialize;
 use serde_json::Value;
+use trow_api_oci::http::headers::MIGRATION;
+use trow_api_oci::migration::Progress;
 use trow_api_spec::UpstreamName;
 use trow_api_spec::manifest::media_type::INDEX;
 use trow_raft_types::Digest;
 
+use super::Listing;
 use crate::upstream::error::UpstreamError;
 use crate::upstream::error_body::{self, ErrorBody};
 use crate::upstream::metrics::RequestKind;
@@ -49,12 +52,12 @@ struct Index {
     manifests: Option<Vec<Value>>,
 }
 
-pub(super) async fn catalog(registry: &Registry, name: &UpstreamName) -> Result<Vec<String>, UpstreamError> {
+pub(super) async fn catalog(registry: &Registry, name: &UpstreamName) -> Result<Listing, UpstreamError> {
     let list = List { registry, name, kind: RequestKind::Catalog, path: String::new() };
     list.names(|json| serde_json::from_slice::<Catalog>(json).ok().map(|page| page.repositories)).await
 }
 
-pub(super) async fn tags(registry: &Registry, name: &UpstreamName) -> Result<Vec<String>, UpstreamError> {
+pub(super) async fn tags(registry: &Registry, name: &UpstreamName) -> Result<Listing, UpstreamError> {
     let list = List { registry, name, kind: RequestKind::Tags, path: "tags/list".to_owned() };
     list.names(|json| serde_json::from_slice::<TagList>(json).ok().map(|page| page.tags)).await
 }
@@ -90,10 +93,7 @@ pub(super) fn parse_referrers(json: &[u8]) -> Option<Vec<(Digest, Bytes)>> {
 
 impl List<'_> {
     /// Returns the distinct names of all pages, sorted.
-    async fn names(
-        &self,
-        parse: fn(&[u8]) -> Option<Option<Vec<String>>>,
-    ) -> Result<Vec<String>, UpstreamError> {
+    async fn names(&self, parse: fn(&[u8]) -> Option<Option<Vec<String>>>) -> Result<Listing, UpstreamError> {
         let mut all = BTreeSet::new();
         let add = |json: &[u8]| {
             let page = parse(json)?.unwrap_or_default();
@@ -101,17 +101,18 @@ impl List<'_> {
             all.extend(page);
             Some(last)
         };
-        self.read_pages(LIST_BYTES_MAX, add).await?;
-        Ok(all.into_iter().collect())
+        let migration = self.read_pages(LIST_BYTES_MAX, add).await?;
+        Ok(Listing { names: all.into_iter().collect(), migration })
     }
 
     /// Passes each page to `add`, which returns its last entry, or `None` if the page is invalid. The first request has
-    /// no `n`, because registries reject a value above their own limit.
+    /// no `n`, because registries reject a value above their own limit. Returns the least progress that a page reports.
     async fn read_pages(
         &self,
         bytes_max: usize,
         mut add: impl FnMut(&[u8]) -> Option<Option<String>>,
-    ) -> Result<(), UpstreamError> {
+    ) -> Result<Option<Progress>, UpstreamError> {
+        let mut migration = None;
         let (mut query, mut requested, mut bytes) = (String::new(), HashSet::new(), 0);
         while requested.len() < PAGES_MAX && bytes <= bytes_max {
             let mut response = match self.request(&query).await {
@@ -121,6 +122,10 @@ impl List<'_> {
                 response => response?,
             };
             let headers = std::mem::take(response.response.headers_mut());
+            let progress = |value| {
+                if value == Progress::CaughtUp.as_str() { Progress::CaughtUp } else { Progress::Incomplete }
+            };
+            migration = migration.max(headers.get(MIGRATION).map(progress));
             let json = self.registry.read(response, bytes_max).await?;
             let last =
                 add(&json).ok_or_else(|| self.registry.bad("returned an invalid or truncated list"))?;
@@ -130,7 +135,7 @@ impl List<'_> {
                 Some(next) if !requested.contains(&next.query) => query = next.query,
                 Some(_) if last.is_some() => return Err(self.registry.bad("repeats a page of a list")),
                 // Some registries link to a next page even after the last entry.
-                _ => return Ok(()),
+                _ => return Ok(migration),
             }
         }
         Err(self

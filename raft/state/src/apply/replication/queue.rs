@@ -87,7 +87,12 @@ impl Queue<'_, '_> {
         self.update_repo(&item.repo, |repo| (repo.is_dismissed, repo.is_listed) = (true, true)).map(drop)
     }
 
+    pub(super) fn cover(&mut self, repo: &RepoName) -> Result<(), StateError> {
+        self.update_repo(repo, |repo| repo.is_covered = true).map(drop)
+    }
+
     pub(super) fn served(&mut self, repo: &RepoName, list: SourceList) -> Result<(), StateError> {
+        self.rule.has_referrers_api |= list == SourceList::Referrers;
         let change = |repo: &mut RuleRepoRow| match list {
             SourceList::Tags => repo.is_dismissed = false,
             SourceList::Referrers => repo.has_referrers_api = true,

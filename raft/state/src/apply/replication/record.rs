@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use trow_raft_types::command::SHARED_RECORD_LEVEL;
-use trow_raft_types::replication::RULES_MAX;
+use trow_raft_types::replication::{RULES_MAX, WorkItem};
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::remove_some;
@@ -52,7 +52,7 @@ pub(in crate::apply) fn deletion(
             None => continue,
         };
         let deletion = ChangeInfo { index: cx.index, time: cx.time, at: cx.now, by: cx.actor.to_owned() };
-        let seen = Seen { digest, is_local, deletion: Some(deletion), subject, mapping };
+        let seen = Seen { digest, is_local, deletion: Some(deletion), subject, mapping, is_dismissed: false };
         writer.put_row(Table::Seen, &seen_key(record.ids[0], repo, reference), &seen)?;
     }
     Ok(())
@@ -72,6 +72,13 @@ pub(in crate::apply) fn purge<'d>(
         }
     }
     Ok(())
+}
+
+/// Records that the source no longer serves a copied reference, although it may still list it.
+pub(super) fn dismiss(writer: &mut Writer<'_>, record: &Record, item: &WorkItem) -> Result<(), StateError> {
+    let Some(reference) = &item.reference else { return Ok(()) };
+    let Some((id, seen)) = record.find(writer, &item.repo, reference)? else { return Ok(()) };
+    writer.put_row(Table::Seen, &seen_key(id, &item.repo, reference), &Seen { is_dismissed: true, ..seen })
 }
 
 /// Removes a batch of a repository's rows.
