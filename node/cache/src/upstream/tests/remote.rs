@@ -43,7 +43,7 @@ async fn the_catalog_is_read_with_the_scope_of_its_challenge_or_without_one() {
         let (fresh, used) = (remote(fake.settings()), remote(fake.settings()));
         used.tags(&app()).await.unwrap();
         for client in [fresh, used] {
-            assert_eq!(client.catalog().await, Ok(Some(vec!["app".to_owned()])), "{scope}");
+            assert_eq!(client.catalog().await.unwrap().unwrap().names, ["app"], "{scope}");
         }
         assert!(fake.seen().iter().all(|seen| !seen.query.contains("push")));
     }
