@@ -40,7 +40,8 @@ pub enum BackupError {
 /// A complete backup.
 #[derive(Clone, Debug)]
 pub struct Backup {
-    /// The backup's sequence number and start time, such as `000012-20261225T030000Z`.
+    /// The backup's sequence number and start time, such as `000012-20261225T030000Z`. A restored or recovered
+    /// cluster adds its ID.
     pub name: String,
     /// The backup's description.
     pub description: BackupDescription,
@@ -127,7 +128,11 @@ impl BackupDir {
         let is_wanted = |name: &&String| {
             wanted.is_some_and(|wanted| *name == wanted || number(name) == wanted.parse().ok())
         };
-        let why = match (names.iter().find(is_wanted), names.last(), wanted) {
+        let matching: Vec<&str> = names.iter().filter(is_wanted).map(String::as_str).collect();
+        let why = match (matching.first(), names.last(), wanted) {
+            _ if matching.len() > 1 => {
+                format!("two clusters have used this number in {dir}: specify one of {}", matching.join(", "))
+            }
             (Some(name), ..) => return Ok(Selected { backup: self.read(name).await?, warning: None }),
             (_, None, _) if unfinished.is_some() => format!(
                 "the only backup in {dir} was interrupted or is still running: run `trow backup` again to resume it"
@@ -180,7 +185,7 @@ impl BackupDir {
             )));
         }
         if let Some(last) = earlier.last()
-            && !earlier.iter().any(|backup| clusters.contains(&backup.description.cluster_id))
+            && !earlier.iter().any(|backup| clusters.iter().any(|id| backup.description.is_related_to(*id)))
         {
             return Err(BackupError::Unsuitable(format!(
                 "{dir} contains backups of another cluster, {}: restore them first, or use another directory",
@@ -202,18 +207,25 @@ impl BackupDir {
         is_sole_writer: bool,
     ) -> Result<Backup, LayoutError> {
         let earlier = self.names().await?;
-        if let Some(lineage) = description.lineage.as_mut().filter(|_| !is_sole_writer) {
-            lineage.copy_depth =
-                writers::copy_depth(&self.read_all(&earlier).await?, description.cluster_id, lineage);
+        match &mut description.lineage {
+            Some(lineage) if is_sole_writer => lineage.created_ms = lineage.began_ms,
+            Some(lineage) => {
+                writers::inherit(&self.read_all(&earlier).await?, description.cluster_id, lineage)
+            }
+            None => {}
         }
         description.rolled_back = self.rolled_back(&earlier, &description, contents).await?;
         let next = earlier.last().and_then(|name| number(name)).unwrap_or(0) + 1;
-        let name = format!("{next:06}-{}", description.began_at.replace(['-', ':'], ""));
+        let mut name = format!("{next:06}-{}", description.began_at.replace(['-', ':'], ""));
+        // A copy inherits its original's schedule, so both may choose a number in the same second.
+        if description.lineage.as_ref().is_some_and(|lineage| !lineage.replaced.is_empty()) {
+            name += &format!("-{}", description.cluster_id);
+        }
         Ok(Backup { name, description })
     }
 
-    /// Checks that no other cluster has overwritten a new backup's description, or pruned a file that it reuses. A lock
-    /// on a bucket does not reach other clusters. A backup that lacks a file is removed.
+    /// Checks that no other cluster has pruned a file that a new backup reuses, because a lock on a bucket does not reach
+    /// other clusters. A backup that lacks a file is removed.
     ///
     /// # Errors
     /// Fails if the backup is not intact, or that is unknown.
@@ -227,20 +239,15 @@ impl BackupDir {
         if all.iter().all(|other| other.description.cluster_id == backup.description.cluster_id) {
             return Ok(());
         }
-        let failed = |what: &str| {
-            Failure::Failed(format!(
-                "another cluster's backup ran at the same time, and {what}: run the backup again"
-            ))
-        };
-        if self.read(&backup.name).await?.description.id != backup.description.id {
-            return Err(failed("took this one's name"));
-        }
         let stored = self.storage.blobs().await?;
         for file in contents.files().filter(|file| !stored.contains_key(&file.digest)) {
             // Some stores truncate listings.
             if file_state(self.storage.open_blob(file).await)?.is_err() {
                 writer.remove(&format!("{}.json", backup.name)).await?;
-                return Err(failed(&format!("deleted the blob {}", file.digest)));
+                return Err(Failure::Failed(format!(
+                    "another cluster's backup ran at the same time, and deleted the blob {}: run the backup again",
+                    file.digest
+                )));
             }
         }
         Ok(())

@@ -48,6 +48,8 @@ async fn after_a_disaster_the_old_backups_are_pruned_30_days_later() {
         new.expect_exit(0, "delete shop:1 --purge").await?;
         let second = new.json(&backup).await?;
         ensure!(second["removed"] == json!([]) && file(temp.path(), &image.blobs[1].0).exists(), "{second}");
+        let suffix = second["cluster_id"].as_str().unwrap_or("no ID");
+        ensure!(second["name"].as_str().is_some_and(|name| name.ends_with(suffix)), "{second}");
         ensure!(new.json(&format!("restore {dir} --check")).await?["name"] == second["name"]);
 
         backdate(temp.path(), &first)?;

@@ -63,7 +63,7 @@ pub struct Lineage {
     pub restored_from: Option<BackupId>,
     /// The cluster that wrote that backup.
     pub source_cluster: Option<ClusterId>,
-    /// The time of the cluster's last restore or recovery, or 0.
+    /// The time of the cluster's last restore, recovery or `--prune-other-clusters`, or 0.
     pub created_ms: u64,
     /// 0 for an original. A cluster whose original has written after it was created has 1 more than that one.
     pub copy_depth: u32,

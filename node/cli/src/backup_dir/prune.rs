@@ -85,8 +85,10 @@ impl BackupDir {
             })
         };
         let (protected, names): (Vec<&String>, _) = all.iter().partition(is_protected);
+        let predecessors =
+            others.iter().filter(|other| !other.is_concurrent && !pruning.includes_others).count();
         let keep = if pruning.must_free > 0 {
-            pruning.keep.saturating_sub(protected.len()).max(1)
+            pruning.keep.saturating_sub(predecessors).max(1)
         } else {
             pruning.keep
         };

@@ -41,6 +41,16 @@ impl BackupDescription {
         self.cluster_id == cluster || self.lineage.as_ref().is_some_and(|own| own.replaced.contains(&cluster))
     }
 
+    /// Returns whether it is a backup of this cluster, or of one that was recovered or restored from it.
+    pub(super) fn is_related_to(&self, cluster: ClusterId) -> bool {
+        self.continues(cluster)
+            || self.lineage.as_ref().is_some_and(|own| own.source_cluster == Some(cluster))
+    }
+
+    fn created_ms(&self) -> u64 {
+        self.lineage.as_ref().map_or(0, |own| own.created_ms)
+    }
+
     fn copy_depth(&self) -> u32 {
         self.lineage.as_ref().map_or(0, |own| own.copy_depth)
     }
@@ -49,20 +59,19 @@ impl BackupDescription {
     fn is_concurrent_with(&self, lineage: &Lineage) -> bool {
         let began = self.lineage.as_ref().map_or_else(|| self.time(), |own| own.began_ms);
         // The clocks may differ, but the restored backup is certainly older.
-        lineage.restored_from.is_none_or(|restored| restored != self.id && lineage.created_ms > 0)
+        let is_first = lineage.restored_from.is_none() && lineage.replaced.is_empty();
+        lineage.restored_from != Some(self.id)
+            && (is_first || lineage.created_ms > 0)
             && began > lineage.created_ms
     }
 }
 
 /// Returns the clusters that have written in the 30 days before `now`, except for the one with this ID and `lineage`.
 pub(super) fn others(all: &[Backup], cluster: ClusterId, lineage: &Lineage, now: u64) -> Vec<OtherCluster> {
-    // An ancestor that still writes shows that this cluster was recovered from a copy of a disk.
-    let has_ended = |id| {
-        let mut backups = all.iter().map(|backup| &backup.description).filter(|it| it.cluster_id == id);
-        lineage.created_ms == 0 || !backups.any(|it| it.is_concurrent_with(lineage))
-    };
-    let is_own = |id: ClusterId| id == cluster || (lineage.replaced.contains(&id) && has_ended(id));
-    let mut rest: Vec<&Backup> = all.iter().filter(|backup| !is_own(backup.description.cluster_id)).collect();
+    // A recovery can be a drill too, so even an ancestor counts as another cluster.
+    let (own, mut rest): (Vec<&Backup>, Vec<_>) =
+        all.iter().partition(|it| it.description.cluster_id == cluster);
+    let lineage = &Lineage { created_ms: created_ms(own, lineage), ..lineage.clone() };
     let mut found = Vec::new();
     while let Some(newest) = rest.last().map(|backup| &backup.description) {
         let backups: Vec<_> =
@@ -83,23 +92,28 @@ pub(super) fn others(all: &[Backup], cluster: ClusterId, lineage: &Lineage, now:
     found
 }
 
-/// Returns the [`Lineage::copy_depth`] of a new backup. Each backup passes it on, so it outlasts the evidence.
-pub(super) fn copy_depth(earlier: &[Backup], cluster: ClusterId, lineage: &Lineage) -> u32 {
-    let is_origin = |it: &BackupDescription| {
-        it.cluster_id != cluster
-            && lineage.replaced.iter().chain(&lineage.source_cluster).any(|id| it.continues(*id))
-    };
+/// Returns the [`Lineage::created_ms`] of a cluster with these backups.
+fn created_ms<'b>(own: impl IntoIterator<Item = &'b Backup>, lineage: &Lineage) -> u64 {
+    own.into_iter().map(|backup| backup.description.created_ms()).fold(lineage.created_ms, u64::max)
+}
+
+/// Completes the lineage of a new backup. Each backup passes it on, so it outlasts the evidence.
+pub(super) fn inherit(earlier: &[Backup], cluster: ClusterId, lineage: &mut Lineage) {
+    lineage.created_ms =
+        created_ms(earlier.iter().filter(|it| it.description.cluster_id == cluster), lineage);
     let mut depth = 0;
     for it in earlier.iter().map(|backup| &backup.description) {
+        // A cluster that was recovered from an origin takes its place, unless it is a copy itself.
+        let is_origin =
+            |id: &ClusterId| it.cluster_id == *id || (it.continues(*id) && it.copy_depth() <= depth);
         if it.cluster_id == cluster {
             depth = it.copy_depth();
-        } else if is_origin(it) {
-            let is_concurrent = lineage.created_ms > 0 && it.is_concurrent_with(lineage);
-            depth =
-                if is_concurrent { depth.max(it.copy_depth().saturating_add(1)) } else { it.copy_depth() };
+        } else if lineage.replaced.iter().chain(&lineage.source_cluster).any(is_origin) {
+            let deeper = depth.max(it.copy_depth().saturating_add(1));
+            depth = if it.is_concurrent_with(lineage) { deeper } else { it.copy_depth() };
         }
     }
-    depth
+    lineage.copy_depth = depth;
 }
 
 /// The backup to restore by default.
@@ -128,7 +142,18 @@ pub(super) fn choose(all: &[Backup]) -> Option<Choice<'_>> {
     }
     let depth = |backup: &Backup| depths[&backup.description.cluster_id];
     let recent = || all.iter().rev().filter(is_recent);
-    let backup = recent().min_by_key(|backup| depth(backup))?;
+    let mut backup = recent().min_by_key(|backup| depth(backup))?;
+    // Of two equally close clusters that have existed at the same time, the older one is the original.
+    for other in recent() {
+        let (own, it) = (&backup.description, &other.description);
+        let is_older = it.cluster_id != own.cluster_id && it.created_ms() < own.created_ms();
+        if is_older
+            && depth(other) == depth(backup)
+            && own.lineage.as_ref().is_some_and(|own| it.is_concurrent_with(own))
+        {
+            backup = other;
+        }
+    }
     let own = &backup.description;
     let is_second = |other: &&Backup| {
         let is_concurrent =
@@ -173,7 +198,7 @@ mod tests {
         let mut all = Vec::new();
         for mut next in backups.iter().map(backup) {
             let lineage = next.description.lineage.as_mut().unwrap();
-            lineage.copy_depth = copy_depth(&all, next.description.cluster_id, lineage);
+            inherit(&all, next.description.cluster_id, lineage);
             all.push(next);
         }
         all
@@ -226,13 +251,24 @@ mod tests {
     }
 
     #[test]
-    fn a_recovered_cluster_prunes_its_ancestors_backups_unless_that_still_writes() {
-        for (last_day, kept) in [(2, 0), (4, 1)] {
+    fn a_drill_is_not_the_default_whichever_backup_it_was_restored_from() {
+        // The second drill has restored the first one's backup.
+        let all = directory(&[(1, 1), (2, 2), (4, 1), (5, 3)], &[(2, 1, 1), (3, 2, 2)]);
+        assert_eq!(chosen(&all), ("4", Some("5")));
+        // The drill has restored a backup from before the disaster.
+        let all = directory(&[(1, 1), (2, 2), (4, 2), (5, 3)], &[(2, 1, 1), (3, 3, 1)]);
+        assert_eq!(chosen(&all), ("4", Some("5")));
+        // The original is lost and restored while a recovered copy of it is running.
+        let all = directory(&[(4, 1), (5, 11), (7, 3), (8, 11), (9, 3), (10, 11)], &[(3, 6, 1)]);
+        assert_eq!(chosen(&all), ("9", Some("10")));
+    }
+
+    #[test]
+    fn a_recovered_cluster_keeps_its_ancestors_backups() {
+        for (last_day, is_concurrent) in [(2, false), (4, true)] {
             let all = directory(&[(last_day, 1), (5, 11)], &[]);
-            assert_eq!(
-                others(&all, ClusterId(11), all[1].description.lineage.as_ref().unwrap(), 5 * DAY).len(),
-                kept
-            );
+            let kept = others(&all, ClusterId(11), all[1].description.lineage.as_ref().unwrap(), 5 * DAY);
+            assert_eq!(Vec::from_iter(kept.iter().map(|other| other.is_concurrent)), [is_concurrent]);
         }
     }
 }
