@@ -189,7 +189,7 @@ impl Backup {
         let copy = async {
             let writer = backups.begin(begun.id, &begun.clusters).await?;
             let (storage, verify, needed) = (&*backups.storage, self.verify, RefCell::default());
-            let is_restored = begun.history.as_ref().is_some_and(|history| history.restored_from.is_some());
+            let is_restored = begun.history.as_ref().is_some_and(|history| !history.replaced.is_empty());
             let copier =
                 Copier { is_restored, client, hold, storage, writer: &*writer, verify, listed, needed };
             let make_space = async |must_free| attempt.prune(&*writer, self, false, must_free).await.removed;

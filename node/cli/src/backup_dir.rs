@@ -208,7 +208,7 @@ impl BackupDir {
     ) -> Result<Backup, LayoutError> {
         let earlier = self.names().await?;
         match &mut description.lineage {
-            Some(lineage) if is_sole_writer => lineage.created_ms = lineage.began_ms,
+            Some(lineage) if is_sole_writer => lineage.claimed_ms = lineage.began_ms,
             Some(lineage) => {
                 writers::inherit(&self.read_all(&earlier).await?, description.cluster_id, lineage)
             }

@@ -26,7 +26,7 @@ pub(super) struct Copier<'a> {
     pub client: &'a Client,
     /// The ID of the backup.
     pub hold: &'a str,
-    /// Whether the cluster was restored from a backup.
+    /// Whether the cluster was restored or recovered.
     pub is_restored: bool,
     pub storage: &'a dyn Storage,
     pub writer: &'a dyn Writer,

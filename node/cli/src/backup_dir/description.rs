@@ -57,14 +57,16 @@ pub struct BackupDescription {
 pub struct Lineage {
     /// The start time of the backup.
     pub began_ms: u64,
-    /// The earlier IDs of the cluster, before its recoveries.
-    pub replaced: Vec<ClusterId>,
+    /// The earlier IDs of the cluster, before its recoveries, each with the last log entry inherited from it.
+    pub replaced: Vec<(ClusterId, u64)>,
     /// The backup that the cluster was restored from.
     pub restored_from: Option<BackupId>,
     /// The cluster that wrote that backup.
     pub source_cluster: Option<ClusterId>,
-    /// The time of the cluster's last restore, recovery or `--prune-other-clusters`, or 0.
+    /// The time of the cluster's last restore or recovery, or 0.
     pub created_ms: u64,
+    /// The time of its last backup with `--prune-other-clusters`, which makes it the original, or 0.
+    pub claimed_ms: u64,
     /// 0 for an original. A cluster whose original has written after it was created has 1 more than that one.
     pub copy_depth: u32,
 }
@@ -74,12 +76,18 @@ impl Lineage {
     pub fn new(history: &ClusterHistory, began_ms: u64) -> Lineage {
         Lineage {
             began_ms,
-            replaced: history.replaced.iter().map(|(cluster, _)| *cluster).collect(),
+            replaced: history.replaced.clone(),
             restored_from: history.restored_from,
             source_cluster: history.source_cluster,
             created_ms: history.began_at_ms,
+            claimed_ms: 0,
             copy_depth: 0,
         }
+    }
+
+    /// Returns the last log entry inherited from a cluster, if that is an earlier ID of this one.
+    pub fn inherited_from(&self, cluster: ClusterId) -> Option<u64> {
+        self.replaced.iter().find(|(id, _)| *id == cluster).map(|(_, index)| *index)
     }
 }
 

@@ -17,7 +17,7 @@ use trow_api_admin::types::backup::ClusterHistory;
 use trow_layout::LayoutError;
 use trow_raft_types::{ClusterId, Digest, clock};
 
-use super::{BackupDescription, BackupDir, Contents, Lineage, OtherCluster, writers};
+use super::{Backup, BackupDescription, BackupDir, Contents, Lineage, OtherCluster, writers};
 use crate::backup_storage::{DESCRIPTIONS, Storage, Writer, file_state};
 use crate::failure::Failure;
 
@@ -73,26 +73,10 @@ impl BackupDir {
     ) -> Result<PruneResult, Failure> {
         let all = self.names().await?;
         let lineage = pruning.history.as_ref().map(|history| Lineage::new(history, 0)).unwrap_or_default();
-        let others = writers::others(&self.read_all(&all).await?, pruning.cluster, &lineage, clock::now());
-        let is_foreign = |name: &String| others.iter().any(|other| other.backups.contains(name));
-        // After a disaster, a full disk must not stop the backups. The old cluster then keeps only its last.
-        let is_protected = |name: &&String| {
-            others.iter().filter(|_| !pruning.includes_others).any(|other| {
-                match pruning.must_free > 0 && !other.is_concurrent {
-                    true => other.backups.last() == Some(name),
-                    false => other.backups.contains(name),
-                }
-            })
-        };
-        let (protected, names): (Vec<&String>, _) = all.iter().partition(is_protected);
-        let predecessors =
-            others.iter().filter(|other| !other.is_concurrent && !pruning.includes_others).count();
-        let keep = if pruning.must_free > 0 {
-            pruning.keep.saturating_sub(predecessors).max(1)
-        } else {
-            pruning.keep
-        };
-        let (old, newest) = names.split_at(names.len().saturating_sub(keep));
+        let backups = self.read_all(&all).await?;
+        let others = writers::others(&backups, pruning.cluster, &lineage, clock::now());
+        let Selection { protected, newest, old, given_up } =
+            select(&all, &backups, &others, &lineage, &pruning);
         let (mut needed, mut deleted_by_cluster) = (HashSet::<Digest>::new(), HashSet::<Digest>::new());
         match pruning.is_finished {
             true => deleted_by_cluster.extend(&pruning.attempted),
@@ -117,8 +101,10 @@ impl BackupDir {
         for name in old.iter().copied().rev() {
             let (description, files) = file_state(self.read_files(name).await)?.ok().unzip();
             let is_continued = |backup| is_superseded(name, backup, &later, pruning.history.as_ref());
-            let is_given_up = pruning.includes_others && is_foreign(name);
-            if is_given_up || description.as_ref().is_some_and(is_continued) || grace.has_expired(name) {
+            if given_up.contains(&name)
+                || description.as_ref().is_some_and(is_continued)
+                || grace.has_expired(name)
+            {
                 deleted_by_cluster.extend(files.unwrap_or_default());
                 pruned.removed.insert(0, name.clone());
             } else {
@@ -183,6 +169,53 @@ impl BackupDir {
     }
 }
 
+/// The names of the backups, oldest first, by what pruning may do with them.
+struct Selection<'n> {
+    /// Those of other clusters, which are kept.
+    protected: Vec<&'n String>,
+    /// Those that count towards `keep`.
+    newest: Vec<&'n String>,
+    /// The rest.
+    old: Vec<&'n String>,
+    /// Those that the operator has given up, which need no evidence.
+    given_up: Vec<&'n String>,
+}
+
+fn select<'n>(
+    all: &'n [String],
+    backups: &'n [Backup],
+    others: &[OtherCluster],
+    lineage: &Lineage,
+    pruning: &PruneOptions,
+) -> Selection<'n> {
+    let foreign = || backups.iter().filter(|backup| backup.description.cluster_id != pruning.cluster);
+    let (mut keep, mut protected, mut copies, mut given_up) =
+        (pruning.keep, Vec::new(), Vec::new(), Vec::new());
+    if pruning.includes_others {
+        // An ancestor's backup may have the images that a recovery has left out.
+        let is_given_up = |backup: &&Backup| lineage.inherited_from(backup.description.cluster_id).is_none();
+        given_up.extend(foreign().filter(is_given_up).map(|backup| &backup.name));
+    } else {
+        // A cluster that has stopped writing must not displace this one's backups.
+        copies.extend(foreign().filter(|it| it.description.is_concurrent_with(lineage)).map(|it| &it.name));
+        let has_own = foreign().count() < backups.len();
+        for other in others {
+            // After a disaster, a full disk must not stop the backups.
+            if pruning.must_free == 0 || other.is_concurrent {
+                protected.extend(&other.backups);
+            } else if keep > 1 || !has_own {
+                protected.extend(other.backups.last());
+                keep = keep.saturating_sub(1).max(1);
+            }
+        }
+    }
+    let (protected, rest): (Vec<_>, Vec<_>) = all.iter().partition(|name| protected.contains(name));
+    let mut newest: Vec<_> = rest.iter().copied().filter(|name| !copies.contains(name)).collect();
+    newest.drain(..newest.len().saturating_sub(keep));
+    let old = rest.into_iter().filter(|name| !newest.contains(name)).collect();
+    Selection { protected, newest, old, given_up }
+}
+
 /// Returns whether one of the `later` backups, or the cluster itself, has every log entry that `backup` has.
 fn is_superseded(
     name: &String,
@@ -243,5 +276,39 @@ impl<'h> Grace<'h> {
             }
             None => writer.remove(PENDING).await,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup_dir::writers::tests::{DAY, directory};
+
+    /// Returns the backups that `cluster` may delete on the day of the last one. Cluster 2 was restored on day 2.
+    fn old(backups: &[(u64, u64)], cluster: u64, keep: usize, must_free: u64) -> Vec<String> {
+        let (all, cluster) = (directory(backups, &[(2, 2, 1)]), ClusterId(cluster));
+        let own = all.iter().find(|backup| backup.description.cluster_id == cluster).unwrap();
+        let (lineage, now) = (own.description.lineage.as_ref().unwrap(), backups.last().unwrap().0 * DAY);
+        let (history, attempted, includes_others, is_finished) = Default::default();
+        let pruning =
+            PruneOptions { keep, cluster, includes_others, history, attempted, is_finished, must_free };
+        let names: Vec<String> = all.iter().map(|backup| backup.name.clone()).collect();
+        let others = writers::others(&all, cluster, lineage, now);
+        select(&names, &all, &others, lineage, &pruning).old.into_iter().cloned().collect()
+    }
+
+    #[test]
+    fn only_a_full_disk_deletes_the_backups_of_a_lost_cluster_early() {
+        let after_disaster = [(1, 1), (2, 1), (3, 2)];
+        assert!(old(&after_disaster, 2, 1, 0).is_empty());
+        assert_eq!(old(&after_disaster, 2, 2, 1), ["1"]);
+        assert_eq!(old(&after_disaster, 2, 1, 1), ["1", "2"]);
+        assert!(old(&[(1, 1), (3, 2), (4, 1)], 2, 1, 1).is_empty(), "the original still writes");
+    }
+
+    #[test]
+    fn a_drills_backups_never_count_towards_the_originals_limit() {
+        assert!(old(&[(1, 1), (2, 1), (3, 2), (4, 2)], 1, 2, 1).is_empty());
+        assert_eq!(old(&[(1, 1), (3, 2), (4, 2), (40, 1)], 1, 2, 0), ["3", "4"]);
     }
 }
