@@ -11,6 +11,7 @@ mod node_config;
 mod node_files;
 mod salvage;
 mod serve;
+mod shell;
 
 use std::process::ExitCode;
 

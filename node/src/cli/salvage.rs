@@ -199,11 +199,6 @@ fn describe(Omitted { text, names, .. }: &Omitted) -> String {
     }
 }
 
-/// Formats a path as one word of a shell command.
 fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
-    match text.chars().all(|c| c.is_alphanumeric() || "/._-+:".contains(c)) {
-        true => text,
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
+    super::shell::quoted(&[path.display().to_string()])
 }

@@ -40,7 +40,7 @@ pub fn list(view: &View, after: u64) -> Result<Vec<Omitted>, StateError> {
                 add("sso_users", text, Vec::new());
             }
             Unsalvaged::RobotAccounts => {
-                let text = "Robot accounts. Create them again, or rotate those that the cluster has";
+                let text = "Robot accounts. Create them again, or rotate their secrets if they still exist";
                 add("robot_accounts", text, robot_accounts(view, after)?);
             }
             Unsalvaged::Deletions if after == 0 => {

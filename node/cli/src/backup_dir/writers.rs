@@ -1,7 +1,7 @@
 //! Tells apart the clusters that write to one directory.
 //!
 //! A restored or recovered cluster inherits its backup job. After a disaster it is the only writer, but after a drill the original
-//! goes on writing too. The two cases look the same until the original's next backup.
+//! continues to write too. The two cases look the same until the original's next backup.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,7 +64,7 @@ impl BackupDescription {
         !is_contained && is_age_known && began > lineage.created_ms.max(lineage.claimed_ms)
     }
 
-    /// Returns whether its cluster, which has existed at the same time as that of `other`, is the original of the two.
+    /// Returns whether this backup's cluster and `other`'s existed at the same time, and this one is the original.
     fn precedes(&self, other: &BackupDescription) -> bool {
         let Some((own, theirs)) = self.lineage.as_ref().zip(other.lineage.as_ref()) else { return false };
         let rank = |lineage: &Lineage| (Reverse(lineage.claimed_ms), lineage.created_ms);

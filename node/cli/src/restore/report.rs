@@ -26,7 +26,7 @@ pub(super) struct Report {
     pub(super) was_restored_before: bool,
     /// The cluster's own policies and accounts that the restore replaced with the backup's, or removed.
     pub(super) replaced: Vec<ConfigurationItem>,
-    /// Those that it kept.
+    /// The cluster's own policies and accounts that the restore kept.
     pub(super) kept: Vec<ConfigurationItem>,
     /// The steps that remain for the operator.
     pub(super) pending: Vec<String>,

@@ -7,9 +7,9 @@ use clap::{Args, Subcommand};
 use trow_cli::failure::Failure;
 use trow_cli::output::print_line;
 
-use super::plan::quoted;
 use super::socket::{self, Action, NodeState, Request};
 use super::{DEFAULT_DATA_DIR, POLL};
+use crate::cli::shell::quoted;
 
 /// How long `start` and `restart` wait for the nodes to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);

@@ -230,22 +230,10 @@ fn environment() -> Vec<String> {
     [prefix, variables].concat()
 }
 
-/// Quotes a command for a shell.
-pub(super) fn quoted(command: &[String]) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@".contains(c);
-    let word = |word: &String| {
-        if !word.is_empty() && word.chars().all(plain) {
-            word.clone()
-        } else {
-            format!("'{}'", word.replace('\'', "'\\''"))
-        }
-    };
-    command.iter().map(word).collect::<Vec<_>>().join(" ")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::shell::quoted;
 
     #[test]
     fn ports_and_directories_are_as_documented() {
