@@ -76,7 +76,7 @@ fn connections_within(files: Option<u64>, wanted: usize) -> usize {
 }
 
 /// Binds a port without listening on it.
-fn reserve(address: SocketAddr) -> std::io::Result<TcpSocket> {
+pub(super) fn reserve(address: SocketAddr) -> std::io::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;

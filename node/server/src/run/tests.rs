@@ -11,6 +11,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use serde_json::{Value, json};
+use tokio::net::TcpSocket;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use trow_kubernetes::testing::{FakeApi, client};
@@ -34,14 +35,13 @@ struct Place {
     /// Further variables, without `TROW_`.
     settings: &'static [(&'static str, &'static str)],
     grace_period: Duration,
+    _reserved: [TcpSocket; 4],
 }
 
 fn places(count: usize) -> Vec<Place> {
-    // All are bound at once, so that they differ.
-    let bound: Vec<_> = (0..4 * count).map(|_| std::net::TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    let free: Vec<SocketAddr> = bound.iter().map(|listener| listener.local_addr().unwrap()).collect();
-    let place = |(at, four): (usize, &[SocketAddr])| {
-        let [client, peer, ops, webhook] = four.try_into().unwrap();
+    let place = |at| {
+        let reserved = std::array::from_fn(|_| reserve_port());
+        let [client, peer, ops, webhook] = reserved.each_ref().map(|socket| socket.local_addr().unwrap());
         Place {
             name: format!("trow-{at}"),
             client,
@@ -50,9 +50,15 @@ fn places(count: usize) -> Vec<Place> {
             webhook,
             settings: &[],
             grace_period: LIMIT * 2,
+            _reserved: reserved,
         }
     };
-    free.chunks(4).enumerate().map(place).collect()
+    (0..count).map(place).collect()
+}
+
+/// Binds a free port without listening. Linux then assigns it to no other test, but a node can still bind it.
+fn reserve_port() -> TcpSocket {
+    super::ports::reserve(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap()
 }
 
 fn config(dir: &Path, places: &[Place], ordinal: usize) -> (Config, Sources) {
@@ -94,6 +100,7 @@ impl Pod {
             let data = Arc::new(DataDir::open(&config.data_dir)?);
             run_once(&config, &sources, data, Planted::NONE, Signals::for_test(signals), Some(&kubernetes))
                 .await
+                .inspect_err(|error| eprintln!("{} exited: {error:#}", config.cluster.name))
         });
         Pod { stop, ended }
     }
