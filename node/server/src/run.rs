@@ -248,7 +248,8 @@ async fn run_once(
         if is_scaled_down(kubernetes).await {
             // Clients move to the other nodes, which also receive this node's blobs.
             closing.cancel();
-            leave::leave(kubernetes, &cluster, &mut signals, deadlines.wait).await;
+            leave::leave(kubernetes, &cluster, &mut listeners, &content.blobs, &mut signals, deadlines.wait)
+                .await;
         }
         shutdown_timeout = deadlines.limit(shutdown_timeout, Instant::now());
     }

@@ -1,9 +1,12 @@
-//! Drains a node before it stops permanently: its blobs move to other nodes, then its membership ends.
+//! Drains a node before it stops permanently: its open requests finish, its blobs move to other nodes, and then its
+//! membership ends.
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use trow_api_admin::text::pluralize;
+use trow_blobs::ClusterBlobs;
 use trow_cluster::drain::drain_blocker;
 use trow_kubernetes::{Kubernetes, are_all_stopping, emit_event, emit_warning};
 use trow_raft_consensus::Metadata;
@@ -23,19 +26,45 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(300);
 pub(super) async fn leave(
     kubernetes: &Kubernetes,
     cluster: &Cluster,
+    listeners: &mut JoinHandle<anyhow::Result<()>>,
+    uploads: &ClusterBlobs,
     signals: &mut Signals,
     deadline: Instant,
 ) {
+    let drain = async {
+        // Slow clients must leave most of the time for moving blobs.
+        finish_requests(listeners, uploads, deadline.saturating_duration_since(Instant::now()) / 3).await;
+        until_removed(kubernetes, cluster).await
+    };
     tokio::select! {
         () = signals.next() => tracing::warn!("received second signal, exiting before drain completed"),
         () = sleep_until(deadline) => {
             let text = "is out of time, exiting before drain completed: keep its volume, and see `trow cluster status`";
             emit_warning(kubernetes, "DrainIncomplete", &format!("{} {text}", cluster.peers.me().name)).await;
         }
-        left = until_removed(kubernetes, cluster) => match left {
+        left = drain => match left {
             Ok(()) => {}
             Err(error) => tracing::error!(cause = %error, "failed to read the metadata store, exiting before drain completed"),
         },
+    }
+}
+
+/// Waits for open client requests and hands over open uploads, for at most `limit`. Both need this node to be a
+/// member, and a drain can remove it within seconds.
+async fn finish_requests(
+    listeners: &mut JoinHandle<anyhow::Result<()>>,
+    uploads: &ClusterBlobs,
+    limit: Duration,
+) {
+    tracing::info!("finishing open requests before the drain");
+    let finished = async {
+        // The handover waits for requests that other nodes have forwarded to this one.
+        let _ = tokio::join!(listeners, uploads.hand_off_uploads(limit));
+        // This node may have become the coordinator of further uploads in the meantime.
+        uploads.hand_off_uploads(limit).await;
+    };
+    if timeout(limit, finished).await.is_err() {
+        tracing::warn!(seconds = limit.as_secs(), "starting the drain with requests still open");
     }
 }
 
