@@ -44,7 +44,7 @@ pub enum Unsalvaged {
     Unknown(String),
 }
 
-/// Returns the kinds that `view` has. Those that are known not to have changed after the log index `after` are omitted.
+/// Returns the kinds that `view` has. A kind is omitted if it is known to be unchanged since the log index `after`.
 ///
 /// # Errors
 /// Fails if the metadata store cannot be read, here and in [`deletions`].

@@ -173,11 +173,11 @@ impl BackupDir {
 struct Selection<'n> {
     /// Those of other clusters, which are kept.
     protected: Vec<&'n String>,
-    /// Those that count towards `keep`.
+    /// The backups that count towards `keep`.
     newest: Vec<&'n String>,
     /// The rest.
     old: Vec<&'n String>,
-    /// Those that the operator has given up, which need no evidence.
+    /// The backups that the operator has given up, which need no evidence.
     given_up: Vec<&'n String>,
 }
 

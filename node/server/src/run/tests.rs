@@ -35,6 +35,7 @@ struct Place {
     /// Further variables, without `TROW_`.
     settings: &'static [(&'static str, &'static str)],
     grace_period: Duration,
+    /// Keeps other tests from taking the four ports.
     _reserved: [TcpSocket; 4],
 }
 
