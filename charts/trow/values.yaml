@@ -6,7 +6,7 @@ global: {}                   # Values shared by a parent chart. Trow reads `imag
 replicas: 3                  # Number of Trow nodes. Use 1 for a trial, and 3 or more for high availability.
 
 image:
-  repository: ghcr.io/trow-registry/trow # Repository of Trow's own image. Always set it, because the default belongs to a different project. It must be reachable while Trow is down.
+  repository: docker.io/library/trow # Repository of Trow's own image. The default is the full name of a local build named `trow`, and is not published. It must be reachable while Trow is down.
   tag: ""                    # Image tag. Defaults to the chart's `appVersion`. In a values file, quote tags such as `"1.0"` and `"007"`.
   digest: ""                 # Image digest (`sha256:…`). Overrides the tag.
   pullPolicy: IfNotPresent   # Image pull policy: `IfNotPresent`, `Always` or `Never`.
@@ -38,6 +38,20 @@ auth:
 access:
   audience: trow             # Audience of the service account tokens that kubelets may request, and of the scan worker's token. Must match the access policy. If empty, kubelets do not get this permission, and the worker uses `trow`.
   roles: true                # Let Kubernetes RBAC grant access to repositories. If `false`, Trow cannot read Roles or bindings.
+
+policies:
+  access: null               # Access policy, as a mapping or a string. A declared policy is read-only in the CLI and the console. Removing it from the values leaves it in force.
+  image: null                # Image policy, as a mapping or a string. An ImagePolicy object takes precedence.
+  retention: null            # Retention policy with the quotas, as a mapping or a string.
+  replication: null          # Replication policy, as a mapping or a string. Use a string if the order of the rules matters, because Helm sorts a mapping by name.
+  holdReplication: false     # Do not apply the declared replication policy yet. Set it while you restore a backup into a new installation.
+  trustRoots: []             # Trust roots to import. Each has a `name`, and the text of its `trusted_root.json` in `json`.
+  pins: []                   # Upstream images to pin in the cache, such as `docker.io/library/nginx:1.29`.
+  confirm:
+    lockout: ""              # Digest (`sha256:…`) of an access policy that removes the last administrator, to confirm it. The error in the status has the value.
+    adopt: []                # Existing objects that the chart may take over, such as `robot/ci`, `trust-root/corp` or `policy/access`.
+
+robots: []                   # Robot accounts. Each has a `name`, `expires` (a date or `never`) and an `existingSecret` with the output of `trow robot generate-secret`, and optionally `secretKey` (default `password`), `groups` and `overlap` (default `24h`). Removing an entry deletes the account.
 
 audit:
   pulls: true                # Record pulls in the audit log.
@@ -93,7 +107,7 @@ httpRoute:
   hostnames: []              # Hostnames of the HTTPRoute.
 
 webhook:
-  enabled: true              # Enable the admission webhook. It is inactive until you set an image policy.
+  enabled: true              # Enable the admission webhook. It is inactive until you set or declare an image policy.
   managed: true              # Let Trow update its webhook configurations. If `false`, you register the webhook manually.
   exemptNamespaces: [kube-system] # Namespaces exempt from admission control. Add your CNI, DNS and storage namespaces. Trow's namespace is always exempt.
   failurePolicy: Fail        # Behaviour while the webhook is unreachable: `Fail` rejects Pods, and `Ignore` admits them unchecked.
@@ -140,7 +154,7 @@ cache:
   checkIgnore: []            # Patterns of upstream repositories that `trow cache check` and warming skip, such as `registry.example.com/**`.
 
 scan:
-  enabled: false             # Scan images for vulnerabilities, and run the scan worker. Helm prints the rule that the worker needs in the access policy.
+  enabled: false             # Scan images for vulnerabilities, and run the scan worker. The worker needs a rule in the access policy only if `kubernetes.enabled` is `false`.
   repos: []                  # Patterns of the repositories to scan. Defaults to all, including cached images.
   platforms: []              # Platforms to scan in multi-platform images, such as `linux/amd64`. Defaults to the platform of the Trow nodes.
   database: ""               # Trivy's vulnerability database, as an image in Trow. Defaults to `f/ghcr.io/aquasecurity/trivy-db:2`.
@@ -181,7 +195,7 @@ backup:
   podAnnotations: {}         # Annotations for the backup and restore Pods. They override `podAnnotations`.
 
 kubernetes:
-  enabled: true              # Let Trow use the Kubernetes API. If `false`, you must provide the cluster Secret (`existingSecret` under `cluster`).
+  enabled: true              # Let Trow use the Kubernetes API. If `false`, you must provide the cluster Secret (`existingSecret` under `cluster`), and cannot use `policies` or `robots`.
   expect: 3                  # Number of Trow nodes needed to bootstrap a cluster without the Kubernetes API.
 
 zone: machine                # Failure domain for blob replicas and Pod spreading: `machine` (Kubernetes node) or `topology` (availability zone, Kubernetes 1.35 or later).

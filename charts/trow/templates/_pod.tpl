@@ -51,6 +51,13 @@ containers:
     env:
       - name: POD_GRACE_PERIOD_SECONDS
         value: {{ include "trow.gracePeriod" . | quote }}
+      {{- if and (.Values.scan).enabled .Values.kubernetes.enabled }}
+      # The nodes grant `scan` to this account's token. These are not settings, because earlier images reject unknown settings.
+      - name: SCAN_WORKER_SERVICE_ACCOUNT
+        value: {{ include "trow.scanName" . | quote }}
+      - name: SCAN_WORKER_AUDIENCE
+        value: {{ include "trow.scanAudience" . | quote }}
+      {{- end }}
       {{- include "trow.env" . | nindent 6 }}
     {{- with .Values.extraEnvFrom }}
     envFrom:

@@ -1,4 +1,4 @@
-{{/* The name of the scan worker's Deployment, ServiceAccount and NetworkPolicy. Access policies refer to it. */}}
+{{/* The name of the scan worker's Deployment, ServiceAccount and NetworkPolicy. The nodes and access policies refer to it. */}}
 {{- define "trow.scanName" -}}
 {{ include "trow.name" . }}-scan
 {{- end }}

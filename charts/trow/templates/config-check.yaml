@@ -28,8 +28,19 @@ spec:
         {{- include "trow.stringMap" (list (include "trow.sharedPodLabels" . | fromJson) $labels) | nindent 8 }}
       # trow.io/htpasswd and trow.io/webhooks.yaml are placeholders for the files of the ConfigMap.
       {{- $annotations := dict "linkerd.io/inject" "disabled" "trow.io/htpasswd" "" "trow.io/webhooks.yaml" "validating: []" }}
+      {{- $annotations = include "trow.stringMap" (list (include "trow.sharedPodAnnotations" . | fromJson) $annotations) | fromYaml }}
+      {{- $isDeclared := include "trow.declared" . }}
+      {{- if $isDeclared }}
+        {{- $_ := set $annotations "trow.io/declaration" (include "trow.declaration" .) }}
+        {{- /* Kubernetes allows 256 KiB for all keys and values. The rest is left for admission controllers. */}}
+        {{- $size := 0 }}
+        {{- range $key, $value := merge (include "trow.settingsAnnotation" . | fromYaml) $annotations }}{{ $size = add $size (len $key) (len $value) }}{{ end }}
+        {{- if gt $size (mul 250 1024) }}
+          {{- fail (printf "policies and robots: together with the settings they take %d KiB, but the Pod annotations of the configuration check are limited to 250 KiB. Shorten them, or set configCheck.enabled=false and validate them with `trow apply --check`" (div (add $size 1023) 1024)) }}
+        {{- end }}
+      {{- end }}
       annotations:
-        {{- include "trow.stringMap" (list (include "trow.sharedPodAnnotations" . | fromJson) $annotations) | nindent 8 }}
+        {{- regexReplaceAll "(?m)^ +$" (toYaml $annotations | nindent 8) "" }}
         {{- include "trow.settingsAnnotation" . | nindent 8 }}
     spec:
       restartPolicy: Never
@@ -72,7 +83,30 @@ spec:
             limits: { cpu: 500m, memory: 128Mi }
           volumeMounts:
             {{- include "trow.volumeMounts" . | nindent 12 }}
+        {{- if $isDeclared }}
+        - name: declaration
+          image: {{ include "trow.image" . }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args: [apply, --check, --source=chart, /declaration/declaration.yaml]
+          terminationMessagePolicy: FallbackToLogsOnError
+          {{- include "trow.securityContext" . | nindent 10 }}
+          resources:
+            requests: { cpu: 10m, memory: 32Mi }
+            limits: { cpu: 500m, memory: 128Mi }
+          volumeMounts:
+            - name: trow-declaration
+              mountPath: /declaration
+              readOnly: true
+        {{- end }}
       volumes:
+        {{- if $isDeclared }}
+        - name: trow-declaration
+          downwardAPI:
+            items:
+              - path: declaration.yaml
+                fieldRef:
+                  fieldPath: metadata.annotations['trow.io/declaration']
+        {{- end }}
         - name: data
           emptyDir: {}
         - name: config

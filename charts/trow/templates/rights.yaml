@@ -52,6 +52,21 @@ rules:
     resources: [imagepolicies/status]
     resourceNames: [{{ $name }}]
     verbs: [patch]
+  # The declared policies and robot accounts.
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [{{ $name }}-policies]
+    verbs: [get, list, watch]
+  {{- $secrets := list }}
+  {{- range .Values.robots }}{{ $secrets = append $secrets .existingSecret }}{{ end }}
+  {{- /* An empty resourceNames would grant access to every Secret. */}}
+  {{- with $secrets }}
+  # The secrets of the declared robot accounts.
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: {{ uniq . | sortAlpha | toJson }}
+    verbs: [get]
+  {{- end }}
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]

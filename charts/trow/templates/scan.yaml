@@ -13,7 +13,7 @@
 {{- with $scan.tolerations }}{{ $_ := set $scheduling "tolerations" (include "trow.stringValues" . | fromYamlArray) }}{{ end }}
 {{- with $scan.affinity | default (pick (.Values.affinity | default dict) "nodeAffinity") }}{{ $_ := set $scheduling "affinity" . }}{{ end }}
 {{- with $scan.priorityClassName }}{{ $_ := set $scheduling "priorityClassName" . }}{{ end }}
-# The worker's identity in Trow's access policy. It has no Kubernetes API permissions.
+# The worker's identity in Trow. It has no Kubernetes API permissions.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -6,7 +6,9 @@ kind: StatefulSet
 metadata:
   name: {{ include "trow.name" . }}
   namespace: {{ .Release.Namespace }}
-  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
+  {{- /* Tells a new cluster to wait for its access policy. It is not in the Pod template, where a change would restart the nodes. */}}
+  {{- $declared := dict "trow.io/declared" (include "trow.declared" . | default nil) }}
+  {{- include "trow.metadata" (dict "root" . "annotations" $declared) | nindent 2 }}
 spec:
   replicas: {{ required "replicas: required, because Kubernetes would default to 1 and scale the cluster down" .Values.replicas }}
   serviceName: {{ include "trow.name" . }}-peers
