@@ -21,12 +21,13 @@ pub fn chart() -> PathBuf {
     root().join("charts/trow")
 }
 
-/// Returns the values files in `ci/`, each with its name.
+/// Returns the values files in `ci/` and the one for production, each with its name.
 pub fn examples() -> Vec<(String, PathBuf)> {
     let files = fs::read_dir(chart().join("ci")).unwrap().map(|entry| entry.unwrap().path());
     let files = files.filter(|path| path.extension().is_some_and(|extension| extension == "yaml"));
     let name = |path: &PathBuf| path.file_stem().unwrap().to_str().unwrap().to_owned();
     let mut examples: Vec<_> = files.map(|path| (name(&path), path)).collect();
+    examples.push(("production".to_owned(), chart().join("values-production.yaml")));
     examples.sort();
     assert!(examples.len() > 5, "only {} files of values were found", examples.len());
     examples

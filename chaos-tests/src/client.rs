@@ -134,6 +134,17 @@ impl Client {
         self
     }
 
+    /// Switches to HTTPS, and trusts `ca` for the certificate of `host`.
+    pub fn with_tls(mut self, host: &str, ca: &[u8]) -> anyhow::Result<Self> {
+        let address: std::net::SocketAddr = self.base.trim_start_matches("http://").parse()?;
+        let builder =
+            reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(60)).resolve(host, address);
+        let builder = builder.connect_timeout(Duration::from_secs(2));
+        self.http = builder.tls_certs_only([reqwest::Certificate::from_pem(ca)?]).build()?;
+        self.base = format!("https://{host}:{}", address.port());
+        Ok(self)
+    }
+
     /// Sets the `Authorization` header of every request.
     pub fn authorized(mut self, authorization: &str) -> Self {
         self.authorization = Some(authorization.to_owned());

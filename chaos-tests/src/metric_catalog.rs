@@ -335,6 +335,8 @@ pub const METRICS: &[Metric] = &[
         &[("result", OneOf(&["served", "not_found", "failed"]))],
         Elsewhere,
     ),
+    metric("gauge", "trow_declaration_failed", &[], Here),
+    metric("gauge", "trow_declaration_overridden_policies", &[], Here),
     metric("gauge", "trow_robot_expiry_timestamp_seconds", &[("robot", Robot)], Here),
     metric("gauge", "trow_tls_certificate_expiry_timestamp_seconds", &[], Here),
     metric("counter", "trow_admission_decisions", &[("verdict", VERDICTS), ("rule", Rule)], Here),

@@ -3,6 +3,8 @@
 
 #[path = "chart/backup.rs"]
 mod backup;
+#[path = "chart/declaration.rs"]
+mod declaration;
 #[path = "chart/platforms.rs"]
 mod platforms;
 #[path = "chart/rendering.rs"]

@@ -24,6 +24,12 @@ pub fn with_context<'t>(old: &'t str, new: &'t str, context: usize) -> Vec<Optio
     kept.map(|at| is_shown(at).then_some(lines[at])).collect()
 }
 
+/// Formats the changed lines with the three lines around them, which show which group or rule changed.
+pub fn unified(old: &str, new: &str) -> Vec<String> {
+    let format = |line: Option<_>| line.map_or("...".to_owned(), |(change, text)| format!("{change}{text}"));
+    with_context(old, new, 3).into_iter().map(format).collect()
+}
+
 /// Returns all lines of both texts in order. Line endings are ignored.
 fn compare<'t>(old: &'t str, new: &'t str) -> Vec<(ChangeTag, &'t str)> {
     let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());

@@ -3,6 +3,7 @@
 //! To add one, declare it here, and give it a handler in `node/admin`. Then run `cargo xtask generate`.
 
 pub mod access;
+pub mod apply;
 pub mod audit;
 pub mod backup;
 pub mod browse;

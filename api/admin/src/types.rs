@@ -4,6 +4,7 @@
 //! server, so a new response field needs `#[serde(default)]`.
 
 pub mod access;
+pub mod apply;
 pub mod audit;
 pub mod backup;
 pub mod browse;

@@ -23,6 +23,7 @@ mod password_cache;
 pub mod personal_token;
 pub mod recipients;
 pub mod robot;
+mod scan_worker;
 mod scope;
 pub mod scoped_robot;
 mod sender;

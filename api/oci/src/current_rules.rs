@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
-use trow_api_policy::access::{AccessPolicy, AccessRules, AnonymousLimits};
+use trow_api_policy::access::{AccessPolicy, AccessRules, AnonymousLimits, ScanWorker};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{AccessVersions, StateError};
 use trow_raft_types::{Digest, RepoName};
@@ -32,8 +32,8 @@ struct CachedRules {
 
 impl CurrentRules {
     /// Creates a handle that follows this node's metadata and settings.
-    pub fn new(metadata: Metadata, limits: AnonymousLimits) -> CurrentRules {
-        let rules = Arc::new(AccessRules::from_settings(limits));
+    pub fn new(metadata: Metadata, limits: AnonymousLimits, scan_worker: Option<ScanWorker>) -> CurrentRules {
+        let rules = Arc::new(AccessRules::from_settings(limits).with_scan_worker(scan_worker));
         let known = RwLock::new(CachedRules { applied: None, versions: AccessVersions::default(), rules });
         let applied = metadata.applied();
         CurrentRules(Arc::new(Inner {
@@ -111,6 +111,7 @@ impl CurrentRules {
         let is_same =
             (versions.document, versions.roles) == (before.versions.document, before.versions.roles);
         let row = if is_same { None } else { view.access()? };
+        let scan_worker = row.as_ref().and(before.rules.scan_worker()).cloned();
         let rules = row.map_or(Ok(before.rules), |row| {
             let document =
                 AccessPolicy::parse(&String::from_utf8_lossy(&row.document)).unwrap_or_else(|mistakes| {
@@ -121,12 +122,8 @@ impl CurrentRules {
                     AccessPolicy::default()
                 });
             let roles = view.roles()?.and_then(|roles| serde_json::from_slice(&roles.document).ok());
-            Ok::<_, StateError>(Arc::new(AccessRules::new(
-                document,
-                row.revision,
-                roles.unwrap_or_default(),
-                self.0.limits,
-            )))
+            let rules = AccessRules::new(document, row.revision, roles.unwrap_or_default(), self.0.limits);
+            Ok::<_, StateError>(Arc::new(rules.with_scan_worker(scan_worker)))
         })?;
         let known = CachedRules { applied, versions, rules };
         *self.0.cached.write() = known.clone();

@@ -16,8 +16,10 @@ mod permissions;
 mod principal;
 mod protection;
 mod restriction;
+pub mod robot;
 pub mod roles;
 mod rules;
+mod scan_worker;
 pub mod teams;
 #[cfg(test)]
 mod tests;
@@ -36,6 +38,7 @@ pub use oidc::{LoginSettings, OidcProvider};
 pub use permissions::{Grant, Permissions};
 pub use restriction::Restriction;
 pub use rules::{AccessRules, AnonymousLimits};
+pub use scan_worker::ScanWorker;
 
 use crate::yaml::reader::Invalid;
 use crate::yaml::{self, Position, Syntax};

@@ -22,7 +22,7 @@ mod parse;
 mod pattern;
 mod release_age;
 mod rules;
-mod schema;
+pub(crate) mod schema;
 mod scope;
 mod selector;
 mod selectors;

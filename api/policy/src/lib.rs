@@ -4,6 +4,7 @@
 //! the facts that a decision needs, or a view of the metadata.
 
 pub mod access;
+pub mod declaration;
 pub mod duration;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;

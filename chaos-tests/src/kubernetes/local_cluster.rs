@@ -12,7 +12,7 @@ use crate::binary;
 use crate::cleanup::{self, Cleanup};
 
 /// The chart's default image.
-pub const IMAGE: &str = concat!("ghcr.io/trow-registry/trow:", env!("CARGO_PKG_VERSION"));
+pub const IMAGE: &str = concat!("docker.io/library/trow:", env!("CARGO_PKG_VERSION"));
 
 /// A running cluster. It stops when it is dropped or the test is killed.
 #[derive(Debug)]

@@ -177,14 +177,16 @@ fn topology_zones_spread_the_pods_and_init_containers_precede_trow() {
 }
 
 #[test]
-fn only_the_default_image_names_another_project_and_it_gets_a_warning() {
+fn the_default_image_and_that_of_another_project_get_a_warning() {
     let Some(helm) = Helm::new() else { return };
     let install = |values| {
         helm.run(&["install", "trow", text_of(&chart()), "--dry-run=client", "--set", values]).unwrap()
     };
-    assert!(install("replicas=3").contains("different project"));
+    let default = install("replicas=3");
+    assert!(default.contains("no image is published") && !default.contains("trow-registry"));
+    assert!(install("image.repository=ghcr.io/trow-registry/trow").contains("different project"));
     let own = install("image.repository=registry.test/trow,metrics.rules=true");
-    assert!(!own.contains("different project") && !own.contains("trow-registry"));
+    assert!(!own.contains("no image is published") && !own.contains("trow-registry"));
     for file in ["Chart.yaml", "../../node/debian/control", "../../.ci/package"] {
         assert!(!std::fs::read_to_string(chart().join(file)).unwrap().contains("trow-registry"), "{file}");
     }

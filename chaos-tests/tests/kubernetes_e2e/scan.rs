@@ -15,7 +15,7 @@ use trow_raft_types::{Digest, clock};
 const WAIT_LIMIT: Duration = Duration::from_secs(120);
 const VALUES: &str = "mirror: { enabled: true }
 scan: { enabled: true, database: tools/db:2, javaDatabase: tools/java:1, resources: { requests: { cpu: 10m, memory: 64Mi } } }";
-/// The entries that the chart's notes ask for.
+/// The entries that earlier charts needed in the access policy.
 const ISSUER: &str = r#"k8s: { kubernetes: true, audience: "trow" }"#;
 const RULE: &str = r#"- { who: ["k8s:trow/trow-scan"], cluster: [scan] }"#;
 const OPERATOR: &str = "system:serviceaccount:default:operator";
@@ -31,25 +31,29 @@ async fn a_search_of_a_thousand_running_images_names_all_that_are_affected() {
     e2e(1, Duration::from_secs(1500), large_search).await;
 }
 
-/// Installs the chart with a stand-in for Trivy's image. Its Pods have no route out of the test's cluster.
-async fn install(kubernetes: &Kubernetes, trivy: &std::path::Path) -> Result<(Release, String, Client)> {
+/// Loads a stand-in for Trivy's image.
+pub async fn load_trivy(kubernetes: &Kubernetes, trivy: &std::path::Path) -> Result<()> {
     let root = kubernetes.scratch().join("trivy-image");
     for (from, to) in [(trivy, "usr/local/bin/trivy"), ("/bin/busybox".as_ref(), "bin/cp")] {
         std::fs::create_dir_all(root.join(to).parent().context("a directory")?)?;
         std::fs::copy(from, root.join(to))?;
     }
-    kubernetes.load_files(&root, "ghcr.io/aquasecurity/trivy:0.70.0").await?;
+    kubernetes.load_files(&root, "ghcr.io/aquasecurity/trivy:0.70.0").await
+}
+
+/// Installs the chart. Its Pods have no route out of the test's cluster.
+async fn install(kubernetes: &Kubernetes, trivy: &std::path::Path) -> Result<(Release, Client)> {
+    load_trivy(kubernetes, trivy).await?;
     let trow = Release::new(kubernetes)?;
-    let notes = trow.install(VALUES).await?;
+    trow.install(VALUES).await?;
     let client = trow.client().await?;
-    Ok((trow, notes, client))
+    Ok((trow, client))
 }
 
 async fn worker_and_policy(kubernetes: Kubernetes) -> Result<()> {
     let Some(scanner) = Scanner::real(&kubernetes.scratch())? else { return Ok(()) };
     let trivy = require::installed_tool("trivy", "cargo xtask setup").context("Trivy")?;
-    let (trow, notes, client) = install(&kubernetes, &trivy).await?;
-    ensure!(notes.contains(ISSUER) && notes.contains(RULE), "{notes}");
+    let (trow, client) = install(&kubernetes, &trivy).await?;
     let access = format!(
         "version: 1\nissuers:\n  {ISSUER}\nrules:\n  {RULE}\n  - {{ who: [anyone], can: [pull], repos: ['**'] }}\n"
     );
@@ -144,9 +148,9 @@ async fn worker_and_policy(kubernetes: Kubernetes) -> Result<()> {
 }
 
 async fn large_search(kubernetes: Kubernetes) -> Result<()> {
-    // The worker has no permission here, so it never runs its scanner for an image.
+    // The worker has no database here, so it never runs its scanner for an image.
     let Some(trivy) = require::installed_tool("trivy", "cargo xtask setup") else { return Ok(()) };
-    let (trow, _, client) = install(&kubernetes, &trivy).await?;
+    let (trow, client) = install(&kubernetes, &trivy).await?;
     let name = |n: usize| (format!("shop/app{}", n / 10), (n % 10).to_string());
     let scanned = stream::iter(0..2000).map(async |n| {
         let (image, (repo, tag)) = (Artifact::image(&[])?, name(n));

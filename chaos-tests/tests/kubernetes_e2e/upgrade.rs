@@ -7,7 +7,7 @@ use chaos_tests::binary;
 use chaos_tests::kubernetes::{Release, Workloads, e2e, slow_layer_time};
 
 /// A build that acts as a program of the next feature level, which only a debug build can.
-const NEXT: &str = "ghcr.io/trow-registry/trow:next";
+const NEXT: &str = "docker.io/library/trow:next";
 const UPGRADE: &str = "image: { tag: next }\nextraEnv: [{ name: TROW_NEXT_LEVEL, value: '1' }]\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

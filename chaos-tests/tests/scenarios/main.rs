@@ -6,6 +6,7 @@
 mod access;
 mod admission;
 mod air_gap;
+mod apply;
 mod at_once;
 mod audit;
 mod backup;

@@ -215,7 +215,7 @@ groups:
           summary: "The secret of robot account {{ $labels.robot }} expires within 14 days or has expired"
           description: >-
             Run `trow robot rotate NAME` and update the clients within a day.
-            If the account is unused, run `trow robot delete NAME`.
+            If the account is unused, run `trow robot delete NAME`. For a declared account, change its secret and `expires` instead.
           runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowrobotexpires
 
       - alert: TrowRobotSecretExposed
@@ -264,6 +264,31 @@ groups:
             Pulls and admission continue, but scaling, PodDisruptionBudget updates and ImagePolicy changes are delayed.
             Check the node's log, the API server, and any NetworkPolicy that restricts egress from Trow's Pods.
           runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowkubernetessilent
+
+      - alert: TrowDeclarationFailed
+        # During a rolling upgrade, a declaration can fail until every node has the new version and settings.
+        expr: max by (namespace) (trow_declaration_failed) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Trow has failed to apply the policies and robot accounts in its Helm values for 15 minutes"
+          description: >-
+            The previous state is still in force, and a new cluster may accept only the admin token.
+            Run `trow cluster status` for the cause, then correct the values or the Secret that it names.
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowdeclarationfailed
+
+      - alert: TrowPolicyOverridden
+        expr: max by (namespace) (trow_declaration_overridden_policies) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} declared policies have been overridden with the admin token for an hour"
+          description: >-
+            The policies in force differ from the Helm values. Run `trow cluster status` to list them.
+            Add the emergency change to the values, or set the declared policy again with `--override`.
+          runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowpolicyoverridden
 
       - alert: TrowPeerCertificateNotRenewed
         expr: trow_peer_certificate_expiry_timestamp_seconds - time() < 20 * 86400
@@ -321,7 +346,7 @@ groups:
           summary: "The Trow scan worker has not connected for 45 minutes, or has never connected"
           description: >-
             New images are not scanned, and existing results are not updated. Run `trow scan status` and check the worker's log.
-            Make sure that the access policy grants the worker `cluster: [scan]`.
+            Unless the Helm chart runs it with `kubernetes.enabled`, the access policy must grant the worker `cluster: [scan]`.
           runbook_url: file:///usr/share/doc/trow/docs/troubleshooting/alerts.md#trowscanworkerdown
 
       - alert: TrowScanDatabaseStale

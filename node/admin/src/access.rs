@@ -7,7 +7,6 @@ mod logins;
 
 use std::time::{Duration, Instant};
 
-use axum::body::Body;
 use futures::future::join_all;
 use trow_api_admin::endpoints::access::{
     CheckAccessPolicy, GetAccessHistory, GetAccessPolicy, RevokeSessions, SetAccessPolicy,
@@ -21,12 +20,13 @@ use trow_api_policy::access::changes::AccessChanges;
 use trow_api_policy::access::check::{Accounts, Validator};
 use trow_api_policy::access::oidc::ProviderProblem;
 use trow_api_policy::access::{AccessPolicy, AccessRules, Caller, Permissions};
+use trow_api_policy::declaration::PolicyName;
 use trow_api_policy::image_policy::{Invalid, LENGTH_MAX};
 use trow_api_spec::Prefixes;
-use trow_raft_consensus::blocking;
+use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::PolicyKind;
 use trow_raft_types::command::{ACCESS_LEVEL, CREDENTIALS_LEVEL, RECORDS_LEVEL, SCAN_LEVEL};
-use trow_raft_types::{Command, Outcome, Rejection};
+use trow_raft_types::{Applied, Command, Outcome, Rejection};
 
 use super::error::AdminError;
 use super::metadata::{
@@ -36,6 +36,7 @@ use super::request::{self, Request};
 use super::revisions;
 use super::robots::scoped::{manager_changes, manager_gains};
 use super::router::Scope;
+use crate::apply::owner::ManualChange;
 use crate::metadata::Committed;
 
 /// The time limit for comparing the permissions of two policies.
@@ -53,7 +54,7 @@ pub(crate) fn routes(routes: &mut Scope<'_, Prefixes>) {
 }
 
 async fn get(r: Request<GetAccessPolicy, Prefixes>) -> Result<PolicyResponse, AdminError> {
-    revisions::get(&r.metadata, PolicyKind::Access, r.parameters()?.revision, current(&r.auth, &r.state))
+    revisions::get(&r.metadata, PolicyName::Access, r.parameters()?.revision, current(&r.auth, &r.state))
         .await
 }
 
@@ -78,7 +79,13 @@ async fn current(auth: &Auth, prefixes: &Prefixes) -> Result<PolicyResponse, Adm
         let document = AccessPolicy::parse(&text).map_err(AdminError::Policy)?;
         let mut warnings = Validator::new(&document, &accounts).warnings(limits, &prefixes);
         warnings.extend(document.protection_warnings(&view)?);
-        Ok(PolicyResponse { revision: Some(row.revision), document: Some(text), warnings, stale })
+        Ok(PolicyResponse {
+            revision: Some(row.revision),
+            document: Some(text),
+            warnings,
+            stale,
+            ..PolicyResponse::default()
+        })
     };
     blocking(get).await
 }
@@ -88,8 +95,9 @@ async fn check(r: Request<CheckAccessPolicy, Prefixes>) -> Result<PolicyCheck, A
     let prefixes = &*r.state;
     let caller = &r.permissions;
     let query = r.parameters()?;
-    let body = r.body();
-    let (text, warnings) = validate(auth, prefixes, caller, query.force, body).await?;
+    let text = request::text(r.body(), "an access policy", LENGTH_MAX).await?;
+    let warnings =
+        validate(auth, prefixes, caller, &text, None).await?.confirm(caller.caller(), query.force)?;
     let auth = auth.clone();
     let changes = if query.changes { Some(blocking(move || changes(&auth, &text)).await?) } else { None };
     Ok(PolicyCheck { warnings, converted: None, changes })
@@ -110,16 +118,35 @@ fn changes(auth: &Auth, text: &str) -> Result<AccessChanges, AdminError> {
     Ok(AccessChanges::between([&rules(&old)?, &rules(text)?], &auth.accounts()?, &repos, deadline))
 }
 
-/// Returns the text of a policy that `caller` could set, and its warnings.
-async fn validate(
+/// The result of validating a policy.
+pub(crate) struct Validated {
+    pub(crate) warnings: Vec<String>,
+    /// The explanation, if the policy would lock out all current administrators.
+    pub(crate) lockout: Option<String>,
+}
+
+impl Validated {
+    /// Returns the warnings, unless the policy causes a lockout that the admin token has not forced.
+    fn confirm(self, caller: &Caller, force: bool) -> Result<Vec<String>, AdminError> {
+        let Some(why) = self.lockout else { return Ok(self.warnings) };
+        let why = format!("{why}; add one, or use --force with the admin token");
+        match (force, caller) {
+            (true, Caller::Admin) => Ok(self.warnings),
+            (true, _) => Err(AdminError::Denied(format!("{why}, which this request did not use"))),
+            (false, _) => Err(AdminError::Conflict(why)),
+        }
+    }
+}
+
+/// Validates a policy that `caller` wants to set, against the `future` accounts or the current ones.
+pub(crate) async fn validate(
     auth: &Auth,
     prefixes: &Prefixes,
     caller: &Permissions,
-    force: bool,
-    body: Body,
-) -> Result<(String, Vec<String>), AdminError> {
-    let (metadata, limits) = (&auth.parts().metadata, auth.parts().rules.limits());
-    let text = request::text(body, "an access policy", LENGTH_MAX).await?;
+    text: &str,
+    future: Option<Accounts>,
+) -> Result<Validated, AdminError> {
+    let (metadata, limits, text) = (&auth.parts().metadata, auth.parts().rules.limits(), text.to_owned());
     metadata.check_level(ACCESS_LEVEL)?;
     let (document, text) = blocking(move || (AccessPolicy::parse(&text), text)).await;
     let document = document.map_err(AdminError::Policy)?;
@@ -157,7 +184,7 @@ async fn validate(
         Ok::<_, AdminError>((warnings, accounts, document))
     };
     let (of_state, accounts, document) = blocking(read).await?;
-    let check = Validator::new(&document, &accounts);
+    let check = Validator::new(&document, future.as_ref().unwrap_or(&accounts));
     let (mut mistakes, mut warnings) = (check.errors(), check.warnings(limits, prefixes));
     warnings.extend(of_state);
     warnings.extend(login_warning(auth, &document)?);
@@ -181,10 +208,11 @@ async fn validate(
     if !mistakes.is_empty() {
         return Err(AdminError::Policy(mistakes));
     }
-    if let Some(current) = current.filter(|_| check.administrator_line().is_none()) {
-        check_lockout(&String::from_utf8_lossy(&current.document), &accounts, caller.caller(), force)?;
-    }
-    Ok((text, warnings))
+    let current = current.filter(|_| check.administrator_line().is_none());
+    Ok(Validated {
+        warnings,
+        lockout: current.and_then(|row| lockout(&String::from_utf8_lossy(&row.document), &accounts)),
+    })
 }
 
 /// Warns if single sign-on cannot work on this node, or if the policy invalidates the current users.
@@ -210,41 +238,44 @@ fn login_warning(auth: &Auth, new: &AccessPolicy) -> Result<Option<String>, Admi
 }
 
 async fn set(r: Request<SetAccessPolicy, Prefixes>) -> Result<Committed<SetPolicyResponse>, AdminError> {
-    let auth = &r.auth;
-    let prefixes = &*r.state;
-    let caller = &r.permissions;
-    let query = r.parameters()?;
-    let body = r.body();
-    let (text, mut warnings) = validate(auth, prefixes, caller, query.force, body).await?;
-    let (metadata, caller) = (&auth.parts().metadata, caller.caller());
-    let command = Command::SetAccess { base: query.revision, document: text.into() };
-    let applied = metadata.propose(caller.name(), command).await?;
+    let (query, caller) = (r.parameters()?, &r.permissions);
+    let text = request::text(r.body(), "an access policy", LENGTH_MAX).await?;
+    let manual = ManualChange::check(&r, PolicyName::Access, query.is_override)?;
+    let mut warnings =
+        validate(&r.auth, &r.state, caller, &text, None).await?.confirm(caller.caller(), query.force)?;
+    warnings.extend(manual.record(&r, &text).await?);
+    let applied = commit_policy(&r.metadata, r.actor(), query.revision, text).await?;
+    warnings.extend(propagate_access(&r.metadata, applied.index).await);
+    let (revision, log_id) = (applied.index, applied.index);
+    Ok(commit_response(SetPolicyResponse { revision, converted: false, warnings, log_id }, &applied))
+}
+
+/// Sets a validated policy if the current revision is `base`.
+pub(crate) async fn commit_policy(
+    metadata: &Metadata,
+    actor: &str,
+    base: Option<u64>,
+    text: String,
+) -> Result<Applied, AdminError> {
+    let applied = metadata.propose(actor, Command::SetAccess { base, document: text.into() }).await?;
     if let Outcome::Rejected(Rejection::RevisionDiffers { current }) = applied.outcome {
         return Err(AdminError::Conflict(format!(
             "the access policy was not set, because it has changed to revision {current}: see `trow access diff`"
         )));
     }
     let applied = accepted(applied)?;
-    warnings.extend(propagate_access(metadata, applied.index).await);
-    tracing::info!(revision = applied.index, warnings = warnings.len(), "access policy updated");
-    let (revision, log_id) = (applied.index, applied.index);
-    Ok(commit_response(SetPolicyResponse { revision, converted: false, warnings, log_id }, &applied))
+    tracing::info!(revision = applied.index, "access policy updated");
+    Ok(applied)
 }
 
-/// Rejects a policy without administrators if the `current` policy has any.
-fn check_lockout(current: &str, accounts: &Accounts, caller: &Caller, force: bool) -> Result<(), AdminError> {
-    let current = AccessPolicy::parse(current).unwrap_or_default();
-    let Some(line) = Validator::new(&current, accounts).administrator_line() else { return Ok(()) };
-    let why = format!(
+/// Explains the lockout by a policy without administrators, if the `current` policy has any.
+fn lockout(current: &str, accounts: &Accounts) -> Option<String> {
+    let line =
+        Validator::new(&AccessPolicy::parse(current).unwrap_or_default(), accounts).administrator_line()?;
+    Some(format!(
         "the access policy was not set: it grants `cluster: [admin]` to no existing user or robot account, so all \
-         current administrators (line {line} of the current policy) would be locked out; add one, or use --force \
-         with the admin token"
-    );
-    match (force, caller) {
-        (true, Caller::Admin) => Ok(()),
-        (true, _) => Err(AdminError::Denied(format!("{why}, which this request did not use"))),
-        (false, _) => Err(AdminError::Conflict(why)),
-    }
+         current administrators (line {line} of the current policy) would be locked out"
+    ))
 }
 
 async fn log_out(r: Request<RevokeSessions, Prefixes>) -> Result<Committed<RevocationResponse>, AdminError> {

@@ -14,11 +14,15 @@ use std::sync::Arc;
 use trow_api_admin::endpoints::cache::{CheckCache, PinImage, UnpinImage};
 use trow_api_admin::types::cache::PinResponse;
 use trow_api_admin::types::cache_check::CacheCheck;
+use trow_api_oci::records::{self, Record as _, Update};
+use trow_api_policy::declaration::ObjectName;
 use trow_api_spec::UpstreamImage;
 use trow_cache::in_use::ImagesInUse;
 use trow_raft_consensus::Metadata;
+use trow_raft_state::View;
 use trow_raft_types::Command;
 
+use super::apply::owner::{Owner, check_unlocked};
 use super::error::AdminError;
 use super::metadata::{PROPAGATION_TIMEOUT, READ_BEFORE_WRITE_TIMEOUT, commit, commit_response};
 use super::request::Request;
@@ -62,6 +66,7 @@ async fn pin(r: Request<PinImage, Cache>) -> Result<Committed<PinResponse>, Admi
     let actor = r.actor();
     let name = &r.parameters()?.image;
     let image = image(name)?;
+    forget_former_owner(metadata, actor, &image).await?;
     set_pin(metadata, actor, &image, true).await
 }
 
@@ -75,8 +80,27 @@ async fn unpin(r: Request<UnpinImage, Cache>) -> Result<Committed<PinResponse>, 
     if !view.is_pinned(image.name.as_stored(), &image.reference)? {
         return Err(AdminError::NotFound(format!("{image} is not pinned: see `trow cache list`")));
     }
+    check_unlocked(&view, &ObjectName::Pin(image.clone()))?;
     drop(view);
     set_pin(metadata, actor, &image, false).await
+}
+
+/// Removes the source of an earlier pin of the image, which would otherwise prune the new one.
+async fn forget_former_owner(
+    metadata: &Metadata,
+    actor: &str,
+    image: &UpstreamImage,
+) -> Result<(), AdminError> {
+    let name = ObjectName::Pin(image.clone());
+    if Owner::get(&metadata.local(), &name.to_string())?.is_none() {
+        return Ok(());
+    }
+    let plan = |view: &View| {
+        let change =
+            Owner::of(view, &name)?.is_none().then(|| Owner::remove(view, &name.to_string())).transpose()?;
+        Ok(Update { changes: Vec::from_iter(change), audit: None, result: () })
+    };
+    records::update(metadata, actor, plan).await.map(drop)
 }
 
 async fn set_pin(

@@ -11,6 +11,7 @@
 
 mod access;
 mod actions;
+pub mod apply;
 pub mod audit;
 pub mod backup;
 mod blob;

@@ -15,6 +15,7 @@ use trow_api_admin::endpoints::policy::{
 use trow_api_admin::types::errors::NO_QUORUM;
 use trow_api_admin::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse};
 use trow_api_admission::Explainer;
+use trow_api_policy::declaration::PolicyName;
 use trow_api_policy::image_policy::{self, Invalid, LENGTH_MAX, Policy};
 use trow_cache::cooldown::ReleaseJobs;
 use trow_kubernetes::Origin;
@@ -30,6 +31,7 @@ use super::metadata::{PROPAGATION_TIMEOUT, accepted, commit_response, read_or_st
 use super::request::{self, Request};
 use super::revisions;
 use super::router::Scope;
+use crate::apply::owner::ManualChange;
 use crate::metadata::Committed;
 use crate::stats::StatsCollector;
 
@@ -49,6 +51,13 @@ pub struct ImagePolicy {
 }
 
 impl ImagePolicy {
+    /// Rejects a policy that cannot be set, and returns the warnings of any other.
+    pub(crate) async fn check(&self, document: &str) -> Result<Vec<String>, AdminError> {
+        let policy = Policy::parse(document).map_err(AdminError::Policy)?;
+        check_settable(&self.stats.metadata, &self.explainer, document, &policy)?;
+        self.preview(&policy).await
+    }
+
     /// Returns the warnings for a policy that is not being set.
     async fn preview(&self, policy: &Policy) -> Result<Vec<String>, AdminError> {
         let doubt = OptionFuture::from(self.releases.as_ref().map(|it| it.before_change(policy))).await;
@@ -67,7 +76,7 @@ pub(crate) fn routes(routes: &mut Scope<'_, ImagePolicy>) {
 async fn get(r: Request<GetImagePolicy, ImagePolicy>) -> Result<PolicyResponse, AdminError> {
     revisions::get(
         &r.metadata,
-        PolicyKind::Policy,
+        PolicyName::Image,
         r.parameters()?.revision,
         current(&r.metadata, &r.state.explainer),
     )
@@ -89,7 +98,13 @@ async fn current(metadata: &Metadata, explainer: &Explainer) -> Result<PolicyRes
         Ok(policy) => explainer.warnings(&policy)?,
         Err(invalid) => unreadable(invalid),
     };
-    Ok(PolicyResponse { revision: Some(row.revision), document: Some(text), warnings, stale })
+    Ok(PolicyResponse {
+        revision: Some(row.revision),
+        document: Some(text),
+        warnings,
+        stale,
+        ..PolicyResponse::default()
+    })
 }
 
 /// Checks a policy like [`set`], without setting it.
@@ -97,10 +112,7 @@ async fn check(r: Request<CheckImagePolicy, ImagePolicy>) -> Result<PolicyCheck,
     let body = r.body();
     let text = request::text(body, "a policy", LENGTH_MAX).await?;
     let converted = image_policy::convert(&text).map_err(AdminError::Policy)?;
-    let document = converted.as_ref().unwrap_or(&text);
-    let policy = Policy::parse(document).map_err(AdminError::Policy)?;
-    check_settable(&r.metadata, &r.state.explainer, document, &policy)?;
-    let mut warnings = r.state.preview(&policy).await?;
+    let mut warnings = r.state.check(converted.as_ref().unwrap_or(&text)).await?;
     // A file is also checked before it is put into the Kubernetes object that manages the policy.
     warnings
         .extend(check_source((r.state.source)().await).unwrap_or_else(|managed| Some(managed.to_string())));
@@ -112,19 +124,22 @@ async fn set(r: Request<SetImagePolicy, ImagePolicy>) -> Result<Committed<SetPol
     let metadata = &r.metadata;
     let actor = r.actor();
     let ImagePolicy { explainer, source: origin, releases, .. } = &*r.state;
-    let base = r.parameters()?.revision;
+    let SetImagePolicy { revision: base, is_override } = r.parameters()?;
     let body = r.body();
     let text = request::text(body, "a policy", LENGTH_MAX).await?;
     let doubt = check_source(origin().await)?;
+    let manual = ManualChange::check(&r, PolicyName::Image, is_override)?;
     let converted = image_policy::convert(&text).map_err(AdminError::Policy)?;
     let (document, converted) = match converted {
         Some(document) => (document, true),
         None => (text, false),
     };
     let policy = Policy::parse(&document).map_err(AdminError::Policy)?;
+    check_settable(metadata, explainer, &document, &policy)?;
+    let drift = manual.record(&r, &document).await?;
     let (applied, mut warnings) =
         commit_policy(metadata, (explainer, releases.as_ref()), actor, base, document, &policy).await?;
-    warnings.extend(doubt);
+    warnings.extend(doubt.into_iter().chain(drift));
     let log_id = applied.index;
     Ok(commit_response(SetPolicyResponse { revision: log_id, converted, warnings, log_id }, &applied))
 }
@@ -162,7 +177,7 @@ pub async fn commit_policy(
 
 /// Rejects the change if a Kubernetes object manages the policy. Only warns if that is unknown, because an
 /// unreachable API server must not prevent relaxing the policy.
-fn check_source(origin: Origin) -> Result<Option<String>, AdminError> {
+pub(crate) fn check_source(origin: Origin) -> Result<Option<String>, AdminError> {
     match origin {
         Origin::Commands => Ok(None),
         Origin::Object { object, edit } => Err(AdminError::Conflict(format!(

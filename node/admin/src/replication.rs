@@ -11,12 +11,14 @@ use trow_api_admin::endpoints::replication::{
 use trow_api_admin::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse};
 use trow_api_admin::types::replication::{ReplicationStatus, RunResponse};
 use trow_api_admin::types::target::Target;
+use trow_api_policy::declaration::PolicyName;
 use trow_api_policy::image_policy::LENGTH_MAX;
 use trow_api_policy::replication::ReplicationPolicy;
 use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::PolicyKind;
 use trow_replication::{Replication, RequestError};
 
+use super::apply::owner::ManualChange;
 use super::error::AdminError;
 use super::metadata::{Committed, read_or_stale};
 use super::request::{self, Request};
@@ -40,7 +42,7 @@ pub(crate) fn routes(routes: &mut Scope<'_, Replication>) {
 }
 
 async fn get(r: Request<GetReplicationPolicy, Replication>) -> Result<PolicyResponse, AdminError> {
-    revisions::get(&r.metadata, PolicyKind::Replication, r.parameters()?.revision, current(&r.metadata)).await
+    revisions::get(&r.metadata, PolicyName::Replication, r.parameters()?.revision, current(&r.metadata)).await
 }
 
 async fn history(r: Request<GetReplicationHistory, Replication>) -> Result<PolicyHistory, AdminError> {
@@ -53,22 +55,34 @@ async fn current(metadata: &Metadata) -> Result<PolicyResponse, AdminError> {
         view.replication()?.map(|row| (row.revision, String::from_utf8_lossy(&row.document).into_owned()));
     let (revision, document) = policy.unzip();
     let parsed = document.as_deref().and_then(|text| ReplicationPolicy::parse(text).ok());
-    Ok(PolicyResponse { revision, document, warnings: parsed.unwrap_or_default().warnings, stale })
+    Ok(PolicyResponse {
+        revision,
+        document,
+        warnings: parsed.unwrap_or_default().warnings,
+        stale,
+        ..PolicyResponse::default()
+    })
 }
 
 async fn check(r: Request<CheckReplicationPolicy, Replication>) -> Result<PolicyCheck, AdminError> {
     let text = request::text(r.body(), "a replication policy", LENGTH_MAX).await?;
     let policy = ReplicationPolicy::parse(&text).map_err(AdminError::Policy)?;
-    Ok(PolicyCheck { warnings: r.state.check_policy(policy).await?, ..PolicyCheck::default() })
+    Ok(PolicyCheck { warnings: r.state.check_policy(policy, None).await?, ..PolicyCheck::default() })
 }
 
 async fn set(
     r: Request<SetReplicationPolicy, Replication>,
 ) -> Result<Committed<SetPolicyResponse>, AdminError> {
-    let (base, text) =
-        (r.parameters()?.revision, request::text(r.body(), "a replication policy", LENGTH_MAX).await?);
+    let (query, text) = (r.parameters()?, request::text(r.body(), "a replication policy", LENGTH_MAX).await?);
+    let manual = ManualChange::check(&r, PolicyName::Replication, query.is_override)?;
     let policy = ReplicationPolicy::parse(&text).map_err(AdminError::Policy)?;
-    let (index, warnings) = r.state.set_policy(r.actor(), (policy, text), base).await?;
+    if query.is_override {
+        // A rejected policy must not leave an override behind.
+        r.state.check_policy(policy.clone(), None).await?;
+    }
+    let drift = manual.record(&r, &text).await?;
+    let (index, mut warnings) = r.state.set_policy(r.actor(), (policy, text), query.revision).await?;
+    warnings.extend(drift);
     Ok(Committed {
         body: SetPolicyResponse { revision: index, converted: false, warnings, log_id: index },
         index,

@@ -1,9 +1,11 @@
 //! The earlier revisions of the access, image and retention policies.
 
 use trow_api_admin::types::policy::{PolicyHistory, PolicyResponse, PolicyRevision};
+use trow_api_policy::declaration::PolicyName;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{PolicyKind, RevisionRow};
 
+use super::apply::owner;
 use super::blob::rfc3339;
 use super::error::AdminError;
 use super::metadata::read_or_stale;
@@ -22,11 +24,15 @@ pub(super) async fn history(metadata: &Metadata, kind: PolicyKind) -> Result<Pol
 /// Returns `revision` of a policy, or the result of `current` if no revision is requested.
 pub(super) async fn get(
     metadata: &Metadata,
-    kind: PolicyKind,
+    name: PolicyName,
     revision: Option<u64>,
     current: impl Future<Output = Result<PolicyResponse, AdminError>>,
 ) -> Result<PolicyResponse, AdminError> {
-    let Some(revision) = revision else { return current.await };
+    let Some(revision) = revision else {
+        let current = current.await?;
+        return Ok(owner::describe(&metadata.local(), name, current)?);
+    };
+    let kind = name.kind();
     // A revision never changes, so only a miss needs a quorum.
     let row = match metadata.local().policy_at(kind, revision)? {
         Some(row) => Some(row),

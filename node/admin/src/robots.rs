@@ -2,12 +2,12 @@
 //!
 //! Only administrators reach the accounts of this module. All other requests go to `scoped`.
 
+pub(super) mod disable;
 pub(super) mod recipients;
 pub(super) mod scoped;
 
 use std::str::FromStr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::response::{IntoResponse as _, Response};
 use trow_api_admin::endpoints::access::{CreateRobot, DeleteRobot, ListRobots, RotateRobotSecret};
@@ -16,14 +16,17 @@ use trow_api_admin::types::access::{
 };
 use trow_api_oci::Auth;
 use trow_api_oci::auth::robot::new_secret;
+use trow_api_policy::access::robot::{DEFAULT_OVERLAP, GROUPS_MAX};
 use trow_api_policy::access::teams::is_scoped_name;
-use trow_api_policy::access::{Caller, Permissions, ROBOT_PREFIX, RobotCaller, is_valid_name};
+use trow_api_policy::access::{AccessRules, Caller, Permissions, ROBOT_PREFIX, RobotCaller, is_valid_name};
+use trow_api_policy::declaration::ObjectName;
 use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::clock::now;
 use trow_raft_types::command::CREDENTIALS_LEVEL;
 use trow_raft_types::{Command, Outcome, Rejection, Robot, RobotSecret};
 
+use super::apply::owner::{Owner, check_unlocked, drift_warning};
 use super::blob::rfc3339;
 use super::error::AdminError;
 use super::lifetime::{self, milliseconds};
@@ -33,11 +36,6 @@ use super::metadata::{
 use super::request::{Request, parsed};
 use super::router::Scope;
 use crate::metadata::Committed;
-
-/// The default time for which the previous secret remains valid after a rotation.
-const OVERLAP: Duration = Duration::from_secs(24 * 3600);
-/// The maximum number of groups per robot account.
-const GROUPS_MAX: usize = 64;
 
 /// A robot account name without its prefix. The prefix is optional when parsing.
 pub(super) struct RobotName(String);
@@ -72,6 +70,7 @@ pub(crate) fn routes(routes: &mut Scope<'_>) {
     routes.add(create);
     routes.add(rotate);
     routes.add(delete);
+    routes.add(disable::disable);
 }
 
 async fn list(r: Request<ListRobots>) -> Result<RobotList, AdminError> {
@@ -170,21 +169,22 @@ async fn replace_secret(
             &r.permissions,
             &name,
             asked,
-            overlap.unwrap_or(OVERLAP.as_millis() as u64),
+            overlap.unwrap_or(DEFAULT_OVERLAP.as_millis() as u64),
         )
         .await;
     }
-    let row = auth
-        .parts()
-        .metadata
-        .read(READ_BEFORE_WRITE_TIMEOUT)
-        .await?
-        .robot(&name)?
-        .ok_or_else(|| unknown(&name))?;
+    let view = r.metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?;
+    let row = view.robot(&name)?.ok_or_else(|| unknown(&name))?;
+    if let Some(source) = check_unlocked(&view, &ObjectName::Robot(name.clone()))? {
+        return Err(AdminError::Conflict(format!(
+            "robot/{name} is declared by the source {source}, which would restore its secret: change its `secretFile`. \
+             In an emergency, use `trow robot disable {name}`"
+        )));
+    }
     let old = row.robot;
     let life = asked.expires.as_deref().map_or(Ok(old.secret_lifetime), lifetime::unlimited)?;
     let (secret, stored) = issue(auth, r.permissions.caller(), life)?;
-    let until = (now() + overlap.unwrap_or(OVERLAP.as_millis() as u64))
+    let until = (now() + overlap.unwrap_or(DEFAULT_OVERLAP.as_millis() as u64))
         .min(old.secret.expires_at.unwrap_or(u64::MAX));
     let robot = Robot {
         groups: asked.groups.map_or(Ok(old.groups), groups)?,
@@ -219,18 +219,20 @@ async fn put(
     let applied = accepted(applied)?;
     let missed = propagate_access(metadata, applied.index).await;
     tracing::info!(robot = shown.name, index = applied.index, "issued robot account secret");
-    let caller = RobotCaller { name: shown.name.clone(), groups: shown.groups.clone(), expires_at: None };
-    let is_named = auth.parts().rules.get()?.permissions(Caller::Robot(Arc::new(caller))).has_explicit_rule();
-    let warning = format!(
-        "no rule matches {} or its groups yet, so it has only the permissions of `anyone`: see `trow access`",
-        shown.name
-    );
-    let warnings =
-        (!is_named).then_some(warning).into_iter().chain(overlap_warning(&shown)).chain(missed).collect();
+    let unmatched = unmatched_warning(&auth.parts().rules.get()?, &shown.name, &shown.groups);
+    let warnings = unmatched.into_iter().chain(overlap_warning(&shown)).chain(missed).collect();
     Ok(commit_response(
         RobotSecretResponse { robot: shown, secret, warnings, log_id: applied.index },
         &applied,
     ))
+}
+
+/// Warns if no rule applies to the account with this full name.
+pub(crate) fn unmatched_warning(rules: &Arc<AccessRules>, name: &str, groups: &[String]) -> Option<String> {
+    let caller = RobotCaller { name: name.to_owned(), groups: groups.to_vec(), expires_at: None };
+    (!rules.permissions(Caller::Robot(Arc::new(caller))).has_explicit_rule()).then(|| {
+        format!("no rule matches {name} or its groups yet, so it has only the permissions of `anyone`: see `trow access`")
+    })
 }
 
 async fn delete(r: Request<DeleteRobot>) -> Result<Committed<RobotDeletion>, AdminError> {
@@ -241,12 +243,16 @@ async fn delete(r: Request<DeleteRobot>) -> Result<Committed<RobotDeletion>, Adm
         return scoped::delete(auth, &r.permissions, &name).await;
     }
     let metadata = &auth.parts().metadata;
+    let object = ObjectName::Robot(name.clone());
+    let drift = check_unlocked(&metadata.local(), &object)?.map(|source| {
+        format!("{}, with the same secret: remove the account there too", drift_warning(&object, &source))
+    });
     let applied = metadata.propose(actor, Command::RemoveRobot { name: name.clone() }).await?;
     if applied.outcome == Outcome::Rejected(Rejection::NotFound) {
         return Err(unknown(&name));
     }
     let applied = accepted(applied)?;
-    let warnings = Vec::from_iter(propagate_access(metadata, applied.index).await);
+    let warnings = drift.into_iter().chain(propagate_access(metadata, applied.index).await).collect();
     tracing::info!(robot = name, index = applied.index, "deleted robot account");
     Ok(commit_response(
         RobotDeletion { name: Some(format!("{ROBOT_PREFIX}{name}")), log_id: applied.index, warnings },
@@ -264,10 +270,15 @@ fn document(view: &View, auth: &Auth, name: &str, robot: &Robot) -> Result<Robot
         .filter_map(|secret| Some((secret.recipient.clone()?, *secret == robot.secret)));
     let lost_permission =
         |recipient: &Permissions| (!recipient.is_admin()).then_some("is no longer an administrator");
+    let (owner, disabled) =
+        (Owner::of(view, &ObjectName::Robot(name.to_owned()))?, robot.secret.is_disabled());
     Ok(RobotAccount {
+        disabled,
+        locked: owner.as_ref().is_some_and(|owner| owner.is_locked),
+        source: owner.map(|owner| owner.source),
         name: format!("{ROBOT_PREFIX}{name}"),
         groups: robot.groups.clone(),
-        expires_at: robot.secret.expires_at.and_then(rfc3339),
+        expires_at: robot.secret.expires_at.filter(|_| !disabled).and_then(rfc3339),
         expired: robot.secret.expires_at.is_some_and(|end| end <= now()),
         previous_until: robot
             .previous

@@ -17,7 +17,7 @@ use super::request::Request;
 use super::router::Routes;
 use super::survey::Members;
 use super::{
-    access, audit, backup, blob, browse, cache, cooldown, health, lost, members, partitions, policy,
+    access, apply, audit, backup, blob, browse, cache, cooldown, health, lost, members, partitions, policy,
     recovery, replication, robots, scan, scrub, sso, status, tokens, trust_roots, upgrade, usage, warm,
     webhook,
 };
@@ -32,6 +32,7 @@ pub struct Admin {
     pub image_policy: Arc<policy::ImagePolicy>,
     pub retention: Arc<Images>,
     pub access: Arc<Prefixes>,
+    pub applier: Arc<apply::Applier>,
     pub audit: Arc<audit::AuditQueries>,
     pub repositories: Arc<browse::Repositories>,
     pub cache: Arc<cache::Cache>,
@@ -83,6 +84,9 @@ fn all(admin: Option<&Admin>) -> Routes {
     routes.scope(stateless(), sso::routes);
     routes.scope(stateless(), tokens::routes);
     routes.scope(admin.map(|admin| admin.audit.clone()), audit::routes);
+
+    routes.tag("Declarations");
+    routes.scope(admin.map(|admin| admin.applier.clone()), apply::routes);
 
     routes.tag("Repositories and images");
     routes.scope(admin.map(|admin| admin.repositories.clone()), browse::routes);

@@ -15,13 +15,16 @@ use trow_api_admin::endpoints::trust_root::{DeleteTrustRoot, GetTrustRoot, Impor
 use trow_api_admin::types::trust_root::{TrustRootChange, TrustRootDocument, TrustRootList};
 use trow_api_oci::records::{self, Record as _, Update};
 use trow_api_oci::trust_roots::{self, StoredRoot};
-use trow_api_policy::image_policy::check_name;
+use trow_api_policy::declaration::ObjectName;
+use trow_api_policy::image_policy::{Policy, check_name};
 use trow_api_policy::signature::sigstore::{BUILT_IN, ROOT_MAX, TrustRoot, built_in};
 use trow_cache::upstream::Registries;
 use trow_raft_consensus::{Metadata, blocking};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::command::{PRESENCE_LEVEL, TRUST_LEVEL};
-use trow_raft_types::{Digest, RecordAudit, clock};
+use trow_raft_types::{Digest, RecordAudit, RecordChange, clock};
 
+use super::apply::owner::{check_unlocked, drift_warning};
 use super::error::AdminError;
 use super::metadata::{Committed, propagate, read_or_stale};
 use super::request::{self, Request};
@@ -29,7 +32,7 @@ use super::router::Scope;
 use refresh::StoredTuf;
 
 /// The maximum number of roots that are not built in.
-const OWN_MAX: usize = StoredRoot::KIND.limit as usize - BUILT_IN.len();
+pub(crate) const OWN_MAX: usize = StoredRoot::KIND.limit as usize - BUILT_IN.len();
 
 /// The state of the routes and jobs for trust roots. Cheap to clone.
 #[derive(Clone)]
@@ -47,6 +50,41 @@ impl TrustRoots {
     pub fn new(metadata: Metadata, registries: Registries, refresh_interval: Duration) -> TrustRoots {
         TrustRoots { metadata, registries, refresh_interval, used: Arc::default() }
     }
+}
+
+/// A trust root that can be stored.
+pub(crate) struct Import {
+    pub(crate) root: StoredRoot,
+    pub(crate) audit: RecordAudit,
+    pub(crate) warning: Option<String>,
+}
+
+impl Import {
+    pub(crate) fn new(metadata: &Metadata, name: &str, json: String) -> Result<Import, AdminError> {
+        let instances = TrustRoot::parse(&json).map_err(AdminError::BadRequest)?.instances();
+        metadata.check_level(if instances > 1 { PRESENCE_LEVEL } else { TRUST_LEVEL })?;
+        let audit = RecordAudit::new(kind::TRUST_ROOT, name, "imported")
+            .with_reason(Digest::sha256(json.as_bytes()).to_string());
+        let warning = built_in(name)
+            .map(|_| format!("{name} is not refreshed automatically until you delete this import"));
+        Ok(Import {
+            root: StoredRoot { json, is_imported: true, at: clock::now(), ..StoredRoot::default() },
+            audit,
+            warning,
+        })
+    }
+}
+
+/// Returns the changes that delete a stored root, and their audit record.
+pub(crate) fn deletion(view: &View, name: &str) -> Result<(Vec<RecordChange>, RecordAudit), StateError> {
+    let changes = vec![StoredRoot::remove(view, name)?, StoredTuf::remove(view, name)?];
+    Ok((changes, RecordAudit::new(kind::TRUST_ROOT, name, "deleted")))
+}
+
+/// Returns the roots that the text of an image policy names.
+pub(crate) fn named_in(policy: &str) -> BTreeSet<String> {
+    let policy = Policy::parse(policy);
+    policy.iter().flat_map(Policy::identities).map(|(_, identity)| identity.trust_root.clone()).collect()
 }
 
 pub(crate) fn routes(routes: &mut Scope<'_, TrustRoots>) {
@@ -76,12 +114,9 @@ async fn import(r: Request<ImportTrustRoot, TrustRoots>) -> Result<Committed<Tru
     let body: TrustRootDocument = serde_json::from_str(&body)
         .map_err(|why| AdminError::BadRequest(format!("invalid request: {why}")))?;
     let json = body.document.trim_start_matches('\u{feff}').to_owned();
-    let instances = TrustRoot::parse(&json).map_err(AdminError::BadRequest)?.instances();
-    r.metadata.check_level(if instances > 1 { PRESENCE_LEVEL } else { TRUST_LEVEL })?;
-    let audit = RecordAudit::new(kind::TRUST_ROOT, &name, "imported")
-        .with_reason(Digest::sha256(json.as_bytes()).to_string());
-    let root = StoredRoot { json, is_imported: true, at: clock::now(), ..StoredRoot::default() };
-    let ((), log_id) = records::update(&r.metadata, r.actor(), |view| {
+    let Import { root, audit, warning } = Import::new(&r.metadata, &name, json)?;
+    let (source, log_id) = records::update(&r.metadata, r.actor(), |view| {
+        let source = check_unlocked(view, &ObjectName::TrustRoot(name.clone()))?;
         let (mut base, mut others) = (0, 0);
         StoredRoot::scan(view, |key, stored| match key == name {
             true => base = stored.revision,
@@ -92,24 +127,25 @@ async fn import(r: Request<ImportTrustRoot, TrustRoots>) -> Result<Committed<Tru
                 "the limit of {OWN_MAX} additional trust roots is reached: delete one first"
             )));
         }
-        Ok(Update { changes: vec![root.put(&name, base)], audit: Some(audit.clone()), result: () })
+        Ok(Update { changes: vec![root.put(&name, base)], audit: Some(audit.clone()), result: source })
     })
     .await?;
-    let warning = built_in(&name)
-        .map(|_| format!("{name} is not refreshed automatically until you delete this import"));
-    Ok(respond(&r.metadata, name, warning, log_id).await)
+    let taken = source
+        .map(|source| format!("{name} no longer belongs to the source {source}, which must adopt it again"));
+    Ok(respond(&r.metadata, name, [warning, taken], log_id).await)
 }
 
 async fn delete(r: Request<DeleteTrustRoot, TrustRoots>) -> Result<Committed<TrustRootChange>, AdminError> {
     let name = r.parameters()?.name;
-    let ((), log_id) = records::update(&r.metadata, r.actor(), |view| {
+    let object = ObjectName::TrustRoot(name.clone());
+    let (source, log_id) = records::update(&r.metadata, r.actor(), |view| {
         if view.record(StoredRoot::KIND, &name)?.is_none() {
             let is_built_in =
                 |_| AdminError::Conflict(format!("trust root {name} is built in, and cannot be deleted"));
             return Err(built_in(&name).map_or_else(|| not_found(&name), is_built_in));
         }
-        let changes = vec![StoredRoot::remove(view, &name)?, StoredTuf::remove(view, &name)?];
-        Ok(Update { changes, audit: Some(RecordAudit::new(kind::TRUST_ROOT, &name, "deleted")), result: () })
+        let (changes, audit) = deletion(view, &name)?;
+        Ok(Update { changes, audit: Some(audit), result: check_unlocked(view, &object)? })
     })
     .await?;
     let warning = match built_in(&name) {
@@ -118,16 +154,17 @@ async fn delete(r: Request<DeleteTrustRoot, TrustRoots>) -> Result<Committed<Tru
             format!("the image policy uses {name}, so it now denies the images that need this root")
         }),
     };
-    Ok(respond(&r.metadata, name, warning, log_id).await)
+    Ok(respond(&r.metadata, name, [warning, source.map(|source| drift_warning(&object, &source))], log_id)
+        .await)
 }
 
 async fn respond(
     metadata: &Metadata,
     name: String,
-    warning: Option<String>,
+    warnings: [Option<String>; 2],
     log_id: u64,
 ) -> Committed<TrustRootChange> {
-    let warnings = warning.into_iter().chain(propagate(metadata, log_id).await).collect();
+    let warnings = warnings.into_iter().flatten().chain(propagate(metadata, log_id).await).collect();
     Committed { body: TrustRootChange { name, warnings, log_id }, index: log_id }
 }
 

@@ -106,6 +106,8 @@ fn describe(change: &Change, index: u64) -> (&str, String, RecordData<'_>) {
             let action = match action {
                 RobotAction::Created => "created",
                 RobotAction::Rotated => "rotated",
+                RobotAction::Updated => "updated",
+                RobotAction::Disabled => "disabled",
                 RobotAction::Deleted => "deleted",
             };
             (

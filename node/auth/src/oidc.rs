@@ -69,7 +69,7 @@ impl OidcVerifier {
         loop {
             // An unreadable metadata store terminates the process elsewhere.
             let Ok(current) = rules.get() else { return };
-            let keyrings = self.set_providers(current.issuers());
+            let keyrings = self.set_providers(&Vec::from_iter(current.all_providers().cloned()));
             let (files, sources) =
                 (self.0.files.clone(), Vec::from_iter(self.0.keyrings.lock().keys().cloned()));
             blocking(move || files.remove_old(&sources)).await;

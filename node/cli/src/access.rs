@@ -146,7 +146,9 @@ impl Access {
             Access::Set { force, arguments } => ACCESS.set(
                 arguments,
                 |text| Call::yaml(CheckAccessPolicy { force, changes: false }, text),
-                |revision, text| Call::yaml(SetAccessPolicy { revision, force }, text),
+                |revision, is_override, text| {
+                    Call::yaml(SetAccessPolicy { revision, force, is_override }, text)
+                },
             ),
             Access::Diff(arguments) => {
                 ACCESS.diff(arguments, |path, common| Ok(read_valid_policy(path, common)?.1))

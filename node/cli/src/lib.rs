@@ -6,6 +6,7 @@
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
 mod access;
+mod apply;
 mod audit;
 mod backup;
 mod backup_dir;
@@ -42,6 +43,7 @@ mod restriction;
 mod retention;
 mod robot;
 mod scan;
+mod schema;
 mod scrub;
 mod spinner;
 mod sso;
@@ -145,6 +147,10 @@ pub enum Command {
     Restore(restore::Restore),
     /// Recover from the permanent loss of a majority of nodes
     Recover(recover::Recover),
+    /// Apply policies, robot accounts, trust roots and cache pins from a file or directory
+    Apply(apply::Apply),
+    /// Print the JSON Schema of a declaration or a policy
+    Schema(schema::Schema),
     /// Manage and test the access policy, or log in with an OIDC token
     #[command(subcommand)]
     Access(access::Access),
@@ -213,6 +219,8 @@ impl Command {
             Command::Backup(backup) => backup.run(),
             Command::Restore(restore) => restore.run(),
             Command::Recover(recover) => recover.run(),
+            Command::Apply(apply) => apply.run(),
+            Command::Schema(schema) => schema.run(),
             Command::Access(access) => access.run(),
             Command::Robot(robot) => robot.run(),
             Command::Token(token) => token.run(),

@@ -137,8 +137,9 @@ impl Policy {
         match self {
             Policy::Get(arguments) => POLICY.get(arguments),
             Policy::History { common } => POLICY.history(&common),
-            Policy::Set(arguments) => POLICY
-                .set(arguments, POLICY.check, |revision, text| Call::yaml(SetImagePolicy { revision }, text)),
+            Policy::Set(arguments) => POLICY.set(arguments, POLICY.check, |revision, is_override, text| {
+                Call::yaml(SetImagePolicy { revision, is_override }, text)
+            }),
             Policy::Diff(arguments) => POLICY.diff(arguments, read_as_stored),
             Policy::Test { images, file, offline, namespace, common } => {
                 test(images, file.as_deref(), &offline, namespace, &common, local)

@@ -41,6 +41,9 @@ pub struct SetArguments {
     /// Print the diff and the warnings, and change nothing
     #[arg(long)]
     dry_run: bool,
+    /// Replace a policy that the chart declares, until its declaration changes (requires the admin token)
+    #[arg(long = "override")]
+    is_override: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -78,20 +81,27 @@ impl PolicyCommands {
             }
             (Output::Table, None) => print_line(&format!("# {}{stale}", self.none)),
         };
+        if current.locked && common.output == Output::Table {
+            note(&self.locked_message());
+        }
         self.finish(printed, current.stale)
     }
 
-    /// Runs `set`. `request` builds its request from the expected revision and the text, and `check` the request
-    /// for a dry run.
+    fn locked_message(&self) -> String {
+        format!("{} is declared by the chart: change `policies.{}` in its values", self.name, self.kind.name)
+    }
+
+    /// Runs `set`. `request` builds its request from the expected revision, `--override` and the text, and `check`
+    /// the request for a dry run.
     pub(crate) fn set(
         &self,
-        SetArguments { file, revision, dry_run, common }: SetArguments,
+        SetArguments { file, revision, dry_run, is_override, common }: SetArguments,
         check: impl FnOnce(String) -> Call<Json<PolicyCheck>>,
-        request: impl FnOnce(Option<u64>, String) -> Call<Json<SetPolicyResponse>>,
+        request: impl FnOnce(Option<u64>, bool, String) -> Call<Json<SetPolicyResponse>>,
     ) -> Result<(), Failure> {
         match dry_run {
-            true => self.dry_run(&file, revision, check, &common),
-            false => self.replace(&file, |text| request(revision, text), &common),
+            true => self.dry_run(&file, (revision, is_override), check, &common),
+            false => self.replace(&file, |text| request(revision, is_override, text), &common),
         }
     }
 

@@ -113,9 +113,11 @@ impl Replication {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self {
             Replication::Get(arguments) => POLICY.get(arguments),
-            Replication::Set(arguments) => POLICY.set(arguments, POLICY.check, |revision, text| {
-                Call::yaml(SetReplicationPolicy { revision }, text)
-            }),
+            Replication::Set(arguments) => {
+                POLICY.set(arguments, POLICY.check, |revision, is_override, text| {
+                    Call::yaml(SetReplicationPolicy { revision, is_override }, text)
+                })
+            }
             Replication::History { common } => POLICY.history(&common),
             Replication::Diff(arguments) => POLICY.diff(arguments, read_valid_policy),
             Replication::Status { rule, common } => status::print(rule, &common),

@@ -271,7 +271,10 @@ async fn begin(client: &Client, backup: &BackupDescription) -> Result<(), Failur
 
 /// Sets the image policy, unless the cluster already has one.
 async fn ensure_policy(client: &Client, policy: &str) -> Result<(), Failure> {
-    match client.call(Call::yaml(SetImagePolicy { revision: Some(0) }, policy.to_owned())).await {
+    match client
+        .call(Call::yaml(SetImagePolicy { revision: Some(0), is_override: false }, policy.to_owned()))
+        .await
+    {
         // The rejection may come from a proxy, or from an `ImagePolicy` that is not in effect yet.
         Err(ClientError::Rejected(why)) => match client.call(GetImagePolicy::default()).await {
             Ok(current) if current.document.is_some() => Ok(()),

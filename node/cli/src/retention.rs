@@ -69,8 +69,8 @@ impl Retention {
         match self {
             Retention::Get(arguments) => RULES.get(arguments),
             Retention::History { common } => RULES.history(&common),
-            Retention::Set(arguments) => RULES.set(arguments, RULES.check, |revision, text| {
-                Call::yaml(SetRetentionPolicy { revision }, text)
+            Retention::Set(arguments) => RULES.set(arguments, RULES.check, |revision, is_override, text| {
+                Call::yaml(SetRetentionPolicy { revision, is_override }, text)
             }),
             Retention::Diff(arguments) => RULES.diff(arguments, read_valid_policy),
             Retention::Plan { file, common } => {

@@ -3,15 +3,16 @@
 use clap::Subcommand;
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::access::ListRobots;
-use trow_api_admin::endpoints::access::{CreateRobot, DeleteRobot, RotateRobotSecret};
+use trow_api_admin::endpoints::access::{CreateRobot, DeleteRobot, DisableRobot, RotateRobotSecret};
 use trow_api_admin::types::access::{RobotAccount, RobotList, RobotRequest, RobotSecretResponse};
+use trow_api_policy::access::robot::format_secret;
 use trow_api_policy::access::teams::is_scoped_name;
 use trow_api_policy::access::{ROBOT_PREFIX, Verb, is_valid_name};
 
 use super::common::Common;
 use super::escape::escape;
 use super::failure::Failure;
-use super::output::{Output, note};
+use super::output::{Output, note, print_line};
 use super::restriction::{describe, given, verb};
 use super::table::Table;
 
@@ -67,6 +68,17 @@ access policy, which requires `admin`.")]
         #[command(flatten)]
         common: Common,
     },
+    /// Immediately reject an account's secrets and tokens, even if a declaration supplies the secrets again
+    #[command(after_help = "This cannot be undone. The account works again once it has a new secret.")]
+    Disable {
+        /// Name of the robot account
+        #[arg(value_parser = existing_name)]
+        name: String,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Print a new secret for a declared robot account, without a server
+    GenerateSecret,
     /// Delete a robot account and immediately revoke its secrets and tokens
     Delete {
         /// Name of the robot account
@@ -118,6 +130,14 @@ impl Robot {
                 };
                 if list.stale { Err(stale().after(printed)) } else { printed }
             }
+            Robot::GenerateSecret => print_line(&format_secret(rand::random())),
+            Robot::Disable { name, common } => {
+                let done = common.call(DisableRobot { name })?;
+                done.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
+                common.print(&done, |done| {
+                    format!("disabled {} until it has a new secret", done.name.as_deref().unwrap_or_default())
+                })
+            }
             Robot::Delete { name, common } => {
                 let done = common.call(DeleteRobot { name: name.clone() })?;
                 done.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
@@ -151,12 +171,23 @@ fn print_secret(new: &RobotSecretResponse, common: &Common) -> Result<(), Failur
 }
 
 fn table(list: &RobotList) -> String {
-    let mut unscoped =
-        Table::new(["NAME", "GROUPS", "EXPIRES", "OLD SECRET UNTIL", "CREATED BY", "SECRET ISSUED TO"]);
+    let mut unscoped = Table::new([
+        "NAME",
+        "GROUPS",
+        "EXPIRES",
+        "OLD SECRET UNTIL",
+        "CREATED BY",
+        "SECRET ISSUED TO",
+        "SOURCE",
+    ]);
     let mut scoped = Table::new(["NAME", "PERMISSIONS", "EXPIRES", "OLD SECRET UNTIL", "SECRET ISSUED TO"]);
     for one in &list.robots {
         let expires = one.expires_at.as_deref().unwrap_or("never");
-        let expires = if one.expired { format!("{expires} (expired)") } else { expires.to_owned() };
+        let expires = match (one.disabled, one.expired) {
+            (true, _) => "disabled".to_owned(),
+            (_, true) => format!("{expires} (expired)"),
+            _ => expires.to_owned(),
+        };
         let (name, until) = (one.name.clone(), one.previous_until.clone().unwrap_or_default());
         match &one.scoped {
             None => {
@@ -168,6 +199,7 @@ fn table(list: &RobotList) -> String {
                     until,
                     escape(&one.created_by).into(),
                     recipient,
+                    escape(one.source.as_deref().unwrap_or_default()).into(),
                 ])
             }
             Some(it) => scoped.row([

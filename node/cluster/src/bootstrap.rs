@@ -21,7 +21,7 @@ use std::{fs, io};
 use tokio::task::JoinSet;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::command::max_level;
-use trow_raft_types::{ClusterId, Member, MemberState, NodeId, Planted, Rejection};
+use trow_raft_types::{ClusterId, Command, Member, MemberState, NodeId, Planted, Rejection};
 
 use crate::identity;
 use crate::peers::discovery::{self, HelloFailure};
@@ -48,6 +48,8 @@ pub struct BootstrapSettings {
     pub expect: Option<usize>,
     /// Overrides `expect`, and decides which nodes may bootstrap a cluster.
     pub guard: Option<Arc<dyn BootstrapGuard>>,
+    /// Returns the first commands of a new cluster. See [`Metadata::bootstrap_with`].
+    pub initial_commands: Arc<dyn Fn() -> Option<Vec<Command>> + Send + Sync>,
     /// The replication factor of a new cluster.
     pub rf: u32,
     /// The marker that records that this node has requested to join.
@@ -124,7 +126,8 @@ pub async fn run(
         if metadata.has_log() && candidate.is_initial_member() && naming.is_empty() {
             let (metadata, rf) = (metadata.clone(), candidate.settings.rf);
             let founders = candidate.commitment.set.clone();
-            naming.spawn(async move { metadata.bootstrap(rf, founders).await });
+            let initial = candidate.settings.initial_commands.clone();
+            naming.spawn(async move { metadata.bootstrap_with(rf, founders, move || initial()).await });
         }
         let next = if known.is_some() { RoundOutcome::RetryLater } else { candidate.round().await? };
         match next {

@@ -148,17 +148,18 @@ fn page(visit: &PageRequest, current: &PolicyResponse, draft: &Draft<'_>, top: &
     let main = html! {
         p.trail { a href=(visit.link(draft.editor.section.1, &[])) { (draft.editor.section.0) } }
         (top)
+        (text::declared_note(draft.editor, current))
         @if draft.base != revision(current) {
             (markup::remark(State::Warn, &format!("Revision {} was applied while you were editing. Your text is compared with that revision.", revision(current))))
         }
         @if visit.is_post() { (text::difference(current.document.as_deref().unwrap_or_default(), draft.text)) }
-        (visit.form(&visit.link(visit.path(), &[("do", "set")]), "", fields(visit, draft)))
+        (visit.form(&visit.link(visit.path(), &[("do", "set")]), "", fields(visit, draft, current.locked)))
     };
     let command = format!("trow {} set FILE --revision {} --dry-run", draft.editor.kind.command, draft.base);
     Page::new(TITLE, main).command(command).stale(current.stale)
 }
 
-fn fields(visit: &PageRequest, draft: &Draft<'_>) -> Markup {
+fn fields(visit: &PageRequest, draft: &Draft<'_>, is_locked: bool) -> Markup {
     let set = match draft.base {
         0 => "Apply".to_owned(),
         base => format!("Apply, replacing revision {base}"),
@@ -171,7 +172,7 @@ fn fields(visit: &PageRequest, draft: &Draft<'_>) -> Markup {
         @if visit.is_logged_in() {
             p.acts {
                 button name="do" value="try" { @if visit.is_post() { "Preview again" } @else { "Preview" } }
-                @if visit.may_cluster(ClusterPermission::Admin) { (visit.change_button(&set, "main")) }
+                @if visit.may_cluster(ClusterPermission::Admin) && !is_locked { (visit.change_button(&set, "main")) }
             }
         } @else {
             p { "Log in to preview a change." }

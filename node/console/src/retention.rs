@@ -24,7 +24,9 @@ const EDITOR: Editor = Editor {
     template: "version: 1\nmode: plan\ndelete:\n  - { repos: [\"**\"], tags: [pr-*], unless: { pushed: 14d } }\n",
     scope: "The preview lists the images that the policy would delete, and the usage of its quotas.",
     preview: |visit, text| preview(visit, text).boxed(),
-    set: |revision, text| Call::yaml(SetRetentionPolicy { revision: Some(revision) }, text),
+    set: |revision, text| {
+        Call::yaml(SetRetentionPolicy { revision: Some(revision), is_override: false }, text)
+    },
 };
 
 /// Handles the paths below `storage/retention`.

@@ -3,8 +3,12 @@
 use k8s_openapi::api::events::v1::Event;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use trow_api_admin::text::truncate;
 
 use super::Kubernetes;
+
+/// The API rejects a longer note.
+const NOTE_MAX: usize = 1024;
 
 /// Emits a `Normal` event for the StatefulSet.
 pub async fn emit_event(kubernetes: &Kubernetes, reason: &str, note: &str) {
@@ -28,7 +32,7 @@ async fn write(kubernetes: &Kubernetes, kind: &str, reason: &str, note: &str) {
         "reportingInstance": names.pod,
         "action": reason,
         "reason": reason,
-        "note": note,
+        "note": truncate(note, NOTE_MAX),
         "type": kind,
         "regarding": { "apiVersion": "apps/v1", "kind": "StatefulSet", "name": names.set, "namespace": names.namespace },
     }));

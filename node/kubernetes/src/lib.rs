@@ -10,6 +10,7 @@
 mod api;
 mod bootstrap;
 mod daemon_set;
+mod declaration;
 mod disruption_budget;
 mod enforcement;
 mod events;
@@ -51,6 +52,7 @@ pub use api::ApiError;
 use api::KubernetesApi;
 pub use bootstrap::SecretGuard;
 pub use daemon_set::{DaemonSetName, OwnDaemonSet};
+pub use declaration::{DeclarationObjects, Declared};
 pub use disruption_budget::DisruptionBudget;
 pub use enforcement::Enforcement;
 pub use events::{emit_event, emit_warning};
@@ -73,6 +75,7 @@ pub use webhooks::{WebhookConfigurations, WebhookSources};
 pub use workloads::WorkloadWatch;
 
 use trow_api_admin::types::status::StatefulSetInfo;
+use trow_api_policy::access::ScanWorker;
 
 /// The polling interval for the StatefulSet, and the delay before a retry.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
@@ -81,6 +84,8 @@ const RETRY: Duration = Duration::from_secs(1);
 /// earlier images, which reject unknown settings.
 const GRACE_PERIOD: &str = "POD_GRACE_PERIOD_SECONDS";
 const GRACE_PERIOD_OF_EARLIER_CHARTS: Duration = Duration::from_secs(6 * 3600);
+/// The variables with the scan worker's service account and the audience of its token. They are not settings either.
+const SCAN_WORKER: [&str; 2] = ["SCAN_WORKER_SERVICE_ACCOUNT", "SCAN_WORKER_AUDIENCE"];
 
 /// This node's handle to Kubernetes. Cheap to clone.
 #[derive(Clone)]
@@ -89,6 +94,8 @@ pub struct Kubernetes {
     names: Arc<Names>,
     /// The StatefulSet's scale at the last poll, or `None` if that failed.
     scale: watch::Sender<Option<Scale>>,
+    /// What the chart's values declared at the last successful poll.
+    declared: Arc<ArcSwapOption<Declared>>,
     /// The reason why this node may not bootstrap a cluster.
     bootstrap_blocker: Arc<ArcSwapOption<String>>,
     /// The labels of namespaces.
@@ -124,6 +131,7 @@ impl Kubernetes {
             api: api.into(),
             names: names.into(),
             scale: watch::Sender::new(None),
+            declared: Arc::default(),
             bootstrap_blocker: Arc::default(),
             namespaces: Arc::default(),
             grace_period: match std::env::var(GRACE_PERIOD) {
@@ -160,6 +168,13 @@ impl Kubernetes {
         }
     }
 
+    /// Returns the chart's scan worker, if the Pod's variables name one.
+    pub fn scan_worker(&self) -> Option<ScanWorker> {
+        let [account, audience] =
+            SCAN_WORKER.map(|name| std::env::var(name).ok().filter(|it| !it.is_empty()));
+        Some(ScanWorker::new(self.names.namespace.clone(), account?, audience?))
+    }
+
     async fn is_namespace_deleted(&self) -> bool {
         let namespace =
             self.api.request(self.api.cluster_scoped::<Namespace>().get(&self.names.namespace)).await;
@@ -169,6 +184,7 @@ impl Kubernetes {
     /// Reads the StatefulSet's current scale.
     async fn get_scale(&self) -> Result<Scale, ApiError> {
         let set = self.api.get::<StatefulSet>(&self.names.set).await?;
+        self.declared.store(Some(Arc::new(Declared::of(&set))));
         Ok(Scale::of(&set))
     }
 

@@ -51,6 +51,11 @@ impl Names {
         format!("{}-quorum", self.set)
     }
 
+    /// Returns the name of the ConfigMap with the declaration.
+    pub(crate) fn declaration(&self) -> String {
+        format!("{}-policies", self.set)
+    }
+
     /// Returns the Secret's name for use in messages.
     pub(crate) fn display_secret(&self) -> String {
         format!("Secret {}/{}", self.namespace, self.secret())

@@ -21,7 +21,8 @@ use crate::names::Names;
 use crate::{Kubernetes, OwnDaemonSet};
 
 /// What is listed and watched.
-const KINDS: [&str; 12] = [
+const KINDS: [&str; 13] = [
+    "/configmaps",
     "/nodes",
     "/imagepolicies",
     "/namespaces",
@@ -91,6 +92,13 @@ impl FakeApi {
         let spec =
             json!({ "replicas": replicas, "ordinals": { "start": start }, "selector": {}, "template": {} });
         self.put(SET, json!({ "metadata": { "name": "trow", "namespace": "apps" }, "spec": spec }));
+    }
+
+    /// Sets an annotation of the StatefulSet, or removes it.
+    pub fn annotate(&self, name: &str, value: Option<&str>) {
+        let mut set = self.object(SET).unwrap();
+        merge(&mut set, &json!({ "metadata": { "annotations": { name: value } } }));
+        self.put(SET, set);
     }
 
     /// Makes or replaces an object, as somebody else than the nodes.

@@ -8,6 +8,7 @@ use tokio::sync::{OwnedMutexGuard, Semaphore};
 use trow_api_oci::Blobs;
 use trow_api_oci::current_rules::CurrentRules;
 use trow_api_oci::registry::quota::Quotas;
+use trow_api_policy::access::AccessRules;
 use trow_api_policy::replication::{ReplicationPolicy, Rule};
 use trow_api_spec::repository_resolver::{Namespace, RepositoryResolver};
 use trow_api_spec::{Prefixes, Repository};
@@ -134,6 +135,15 @@ impl Context {
     /// Returns the remote of a rule. Its credentials are not used without an access policy, because anyone could then
     /// pull the private images.
     pub(crate) fn remote(&self, rule: &Rule) -> Result<&RemoteClients, CopyError> {
+        self.remote_under(rule, &*self.access.get()?)
+    }
+
+    /// Like [`Self::remote`], under these access rules.
+    pub(crate) fn remote_under(
+        &self,
+        rule: &Rule,
+        access: &AccessRules,
+    ) -> Result<&RemoteClients, CopyError> {
         let name = &rule.remote;
         let unknown = || {
             CopyError::Local(format!(
@@ -141,7 +151,7 @@ impl Context {
             ))
         };
         let remote = self.remotes.get(name).ok_or_else(unknown)?;
-        if remote.settings.connection.auth_file.is_some() && self.access.get()?.revision().is_none() {
+        if remote.settings.connection.auth_file.is_some() && access.revision().is_none() {
             return Err(CopyError::Local(format!(
                 "the remote {name} has credentials, and there is no access policy that protects its images: run `trow \
                  access set` first"

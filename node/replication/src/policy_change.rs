@@ -1,9 +1,11 @@
 //! Sets the replication policy, and explains its effects.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use trow_api_admin::text::pluralize;
+use trow_api_policy::access::AccessRules;
 use trow_api_policy::replication::{ReplicationPolicy, Rule};
 use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
@@ -41,7 +43,7 @@ impl Replication {
         base: Option<u64>,
     ) -> Result<(u64, Vec<String>), RequestError> {
         let rules = policy.rules.iter().map(Rule::spec).collect();
-        let Effects { warnings, widened, uncovered } = self.confirmed_effects(policy).await?;
+        let Effects { warnings, widened, uncovered } = self.confirmed_effects(policy, None).await?;
         let revision =
             self.commit(actor, Command::SetReplication { base, document: text.into(), rules }).await?;
         self.widen(actor, widened).await;
@@ -50,28 +52,38 @@ impl Replication {
         Ok((revision, warnings))
     }
 
-    /// Returns the warnings that setting the policy would cause.
+    /// Returns the warnings that setting the policy would cause, under `access` or the current access rules.
     ///
     /// # Errors
     /// Fails if this node cannot use a rule's remote.
-    pub async fn check_policy(&self, policy: ReplicationPolicy) -> Result<Vec<String>, RequestError> {
-        Ok(self.confirmed_effects(policy).await?.warnings)
+    pub async fn check_policy(
+        &self,
+        policy: ReplicationPolicy,
+        access: Option<Arc<AccessRules>>,
+    ) -> Result<Vec<String>, RequestError> {
+        Ok(self.confirmed_effects(policy, access).await?.warnings)
     }
 
-    async fn confirmed_effects(&self, policy: ReplicationPolicy) -> Result<Effects, RequestError> {
+    async fn confirmed_effects(
+        &self,
+        policy: ReplicationPolicy,
+        access: Option<Arc<AccessRules>>,
+    ) -> Result<Effects, RequestError> {
         self.0.metadata.check_level(REPLICATION_LEVEL)?;
         self.0.metadata.confirm(READ_TIMEOUT).await?;
-        let this = self.clone();
-        blocking(move || this.effects(&policy)).await
+        let (this, access) = (self.clone(), access.map_or_else(|| self.0.access.get(), Ok)?);
+        blocking(move || this.effects(&policy, &access)).await
     }
 
-    fn effects(&self, policy: &ReplicationPolicy) -> Result<Effects, RequestError> {
+    fn effects(&self, policy: &ReplicationPolicy, access: &AccessRules) -> Result<Effects, RequestError> {
         let (view, mut effects) =
             (self.0.metadata.local(), Effects { warnings: policy.warnings.clone(), ..Effects::default() });
         let (before, is_shared) = (self.0.policy(&view)?.1, view.level()? >= SHARED_RECORD_LEVEL);
         let (old_owners, owners) = (Owners::of(&view, &before)?, Owners::of(&view, policy)?);
         for rule in &policy.rules {
-            effects.warnings.extend(self.check_rule(&view, rule)?.into_iter().chain(owners.warnings(rule)));
+            effects
+                .warnings
+                .extend(self.check_rule(&view, rule, access)?.into_iter().chain(owners.warnings(rule)));
         }
         let successor = |old: &Rule| policy.rules.iter().find(|rule| rule.spec() == old.spec());
         for old in &before.rules {
@@ -116,16 +128,22 @@ impl Replication {
     }
 
     /// Fails if the rule cannot run, and otherwise returns a warning if there is one.
-    fn check_rule(&self, view: &View, rule: &Rule) -> Result<Option<String>, RequestError> {
+    fn check_rule(
+        &self,
+        view: &View,
+        rule: &Rule,
+        access: &AccessRules,
+    ) -> Result<Option<String>, RequestError> {
         let name = &rule.name;
         if view.rule(name)?.is_some_and(|row| row.is_finished && row.identity == rule.spec().identity) {
             return Ok(Some(format!(
                 "the rule {name} is finished and copies nothing: remove it, or rename it to start over"
             )));
         }
-        let remote =
-            self.0.remote(rule).map_err(|why| RequestError::Conflict(format!("rule {name}: {why}")))?;
-        let access = self.0.access.get()?;
+        let remote = self
+            .0
+            .remote_under(rule, access)
+            .map_err(|why| RequestError::Conflict(format!("rule {name}: {why}")))?;
         let is_public =
             || rule.examples(&access.patterns_for_anyone()).iter().any(|repo| access.lets_anyone_pull(repo));
         Ok((remote.settings.connection.auth_file.is_some() && is_public()).then(|| {

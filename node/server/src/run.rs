@@ -15,6 +15,7 @@ mod clients;
 mod cluster;
 mod content;
 mod cut_off;
+mod declared_access;
 mod disk;
 mod end;
 mod grace_period;
@@ -54,7 +55,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use trow_cluster::former_members;
 use trow_cluster::peers::probe;
-use trow_kubernetes::{Kubernetes, is_scaled_down};
+use trow_kubernetes::{DeclarationObjects, Kubernetes, is_scaled_down};
 use trow_listener as listener;
 use trow_raft_types::Planted;
 
@@ -120,6 +121,7 @@ async fn run_once(
     let tls = settings::tls(config, &closing)?;
     let health = health::serve(config, disk.identity.id(), ports.ops, &mut tasks);
     let mut api = settings::api(config, &health.problems, &closing)?;
+    api.auth.scan_worker = kubernetes.filter(|_| config.scan.enabled).and_then(Kubernetes::scan_worker);
 
     // The cluster: the blob store, the peers and the replicated metadata.
     let store = disk.open_store(planted).await?;
@@ -177,9 +179,10 @@ async fn run_once(
         )
     });
     let trust = webhook::trust(config, &disk, &cluster);
+    let applier = admin::applier(&api, &auth, &content, kubernetes);
     let router = clients::router(
         api,
-        (auth, sso.clone(), audit),
+        (auth, sso.clone(), audit, applier.clone()),
         &cluster,
         &content,
         (metrics, health.readiness.clone()),
@@ -187,6 +190,7 @@ async fn run_once(
         kubernetes,
     );
     let router = cut_off::close_connections(router, &health.readiness);
+    let router = declared_access::reject_until_member(kubernetes, &cluster.metadata, router);
     let clients = clients::serve(
         ports.clients,
         content.scrub.state.guard(other_clusters::reject_writes(&cluster.peers, router)),
@@ -217,6 +221,7 @@ async fn run_once(
     tasks.spawn(content.trust_roots.register(&mut health.registry()));
     tasks.spawn(content.trust_roots.clone().run());
     tasks.spawn(content.replication.clone().run(closing.clone()));
+    tasks.spawn(applier.follow_chart(kubernetes.cloned().map(DeclarationObjects)));
     kubernetes::watch_workloads(&content, &cluster.metadata, &mut tasks);
     tasks.spawn(leader_jobs::run(
         cluster.metadata.clone(),

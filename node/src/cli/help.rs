@@ -19,7 +19,10 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ),
     ("Vulnerabilities", &["scan", "vulns"]),
     ("Access", &["login", "logout", "whoami", "token", "robot", "sso", "audit"]),
-    ("Policies", &["access", "policy", "cooldown", "trust-root", "retention", "replication"]),
+    (
+        "Policies",
+        &["apply", "access", "policy", "cooldown", "trust-root", "retention", "replication", "schema"],
+    ),
     ("Cluster", &["serve", "dev", "cluster", "gc", "scrub", "blob", "webhook", "node-config"]),
     ("Disaster recovery", &["backup", "restore", "recover", "lost", "salvage", "discard"]),
     ("Other", &["completions", "credential-provider", "bench"]),

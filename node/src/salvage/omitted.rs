@@ -1,7 +1,10 @@
 //! Describes the state that a salvage does not carry over, and what to do about it.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 use trow_api_admin::types::target::Target;
+use trow_api_oci::auth::robot::DisabledSecret;
 use trow_api_oci::auth::scoped_robot::ScopedRobot;
 use trow_api_oci::auth::sso_user::SsoUser;
 use trow_api_oci::cooldown::{self, Approval};
@@ -42,6 +45,20 @@ pub fn list(view: &View, after: u64) -> Result<Vec<Omitted>, StateError> {
             Unsalvaged::RobotAccounts => {
                 let text = "Robot accounts. Create them again, or rotate their secrets if they still exist";
                 add("robot_accounts", text, robot_accounts(view, after)?);
+            }
+            Unsalvaged::DisabledSecrets => {
+                let text = "Disabled secrets. They may work again, so replace the secrets of these robot accounts, or \
+                            repeat `trow robot disable`";
+                let mut names = BTreeSet::new();
+                DisabledSecret::scan(view, |_, secret| {
+                    names.extend((secret.revision > after).then_some(secret.value.robot))
+                })?;
+                add("disabled_secrets", text, Vec::from_iter(names));
+            }
+            Unsalvaged::Sources => {
+                let text = "The sources of declared objects. Apply your declarations again, and list what already \
+                            exists in `policies.confirm.adopt`";
+                add("sources", text, Vec::new());
             }
             Unsalvaged::Deletions if after == 0 => {
                 let text = "Deleted images and the tag history. Those deletions cannot be undone any more, and a restored \

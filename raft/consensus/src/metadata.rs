@@ -131,7 +131,18 @@ impl Metadata {
     /// The current leader proposes them. Every initial node calls this whenever `local()` has no cluster ID,
     /// including after a restart. It takes effect only once.
     pub async fn bootstrap(&self, rf: u32, members: Vec<Member>) -> ClusterId {
-        bootstrap::bootstrap(self, rf, members).await
+        self.bootstrap_with(rf, members, || Some(Vec::new())).await
+    }
+
+    /// Like [`Metadata::bootstrap`], but commits the commands of `initial` before the cluster has any member. They may
+    /// be proposed more than once. The bootstrap waits while `initial` returns `None`.
+    pub async fn bootstrap_with(
+        &self,
+        rf: u32,
+        members: Vec<Member>,
+        initial: impl Fn() -> Option<Vec<Command>>,
+    ) -> ClusterId {
+        bootstrap::bootstrap(self, rf, members, initial).await
     }
 
     /// Adds `member` as a joining learner, or updates its record if it is already a member. Can be called on

@@ -154,6 +154,10 @@ pub enum RobotAction {
     Created,
     /// The account's secret was rotated.
     Rotated,
+    /// The account's groups or expiry changed, but its secret did not.
+    Updated,
+    /// The account's secret was disabled.
+    Disabled,
     /// The account was deleted.
     Deleted,
 }

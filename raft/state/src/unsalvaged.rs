@@ -18,6 +18,10 @@ pub enum Unsalvaged {
     SsoUsers,
     /// Robot accounts of both kinds.
     RobotAccounts,
+    /// The secrets that `trow robot disable` has rejected.
+    DisabledSecrets,
+    /// The sources of declared objects.
+    Sources,
     /// Deleted images and former tags.
     Deletions,
     /// The progress of replication rules, and their record of deletions.
@@ -139,6 +143,8 @@ fn of_record(name: RecordName) -> Option<Unsalvaged> {
         R::Release | R::ReleaseTag | R::ReleaseKept | R::ReleaseDate | R::Cooldown | R::Withdrawal => {
             Unsalvaged::ReleaseAges
         }
+        R::DisabledSecret => Unsalvaged::DisabledSecrets,
+        R::Owner => Unsalvaged::Sources,
         R::CooldownApproval => Unsalvaged::Approvals,
         R::ScanResult | R::ScanRequest => Unsalvaged::ScanResults,
         R::PrivateUpstream => Unsalvaged::CachedImages,
@@ -150,6 +156,6 @@ fn of_record(name: RecordName) -> Option<Unsalvaged> {
         | R::CacheInUse | R::CacheMovedTag | R::ReleaseFormat | R::ReleaseWorkloads | R::ScanPulled | R::WorkloadImage
         | R::WorkloadList
         // These only describe the old cluster's status.
-        | R::ReplacedPolicies | R::ScanWorker | R::SsoStatus => return None,
+        | R::DeclarationStatus | R::ReplacedPolicies | R::ScanWorker | R::SsoStatus => return None,
     })
 }

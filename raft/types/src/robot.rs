@@ -41,6 +41,16 @@ pub struct Recipient {
     pub is_local_user: bool,
 }
 
+impl RobotSecret {
+    /// The expiry time of a disabled secret. Versions that cannot disable secrets reject it as expired.
+    pub const DISABLED: u64 = 0;
+
+    /// Returns whether the secret was disabled.
+    pub fn is_disabled(&self) -> bool {
+        self.expires_at == Some(RobotSecret::DISABLED)
+    }
+}
+
 impl Robot {
     /// Returns the secrets that are valid at `now`.
     pub fn secrets_at(&self, now: u64) -> impl Iterator<Item = &RobotSecret> {

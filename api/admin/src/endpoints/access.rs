@@ -32,6 +32,9 @@ pub struct SetAccessPolicy {
     /// Set the policy even if it locks out all administrators. Requires the admin token.
     #[serde(default)]
     pub force: bool,
+    /// Replace a policy that the chart declares, until its declaration changes. Requires the admin token.
+    #[serde(default, rename = "override", skip_serializing_if = "std::ops::Not::not")]
+    pub is_override: bool,
 }
 endpoint!(SetAccessPolicy: PUT "access", Access::ADMIN, Yaml => Json<SetPolicyResponse>);
 
@@ -109,3 +112,14 @@ pub struct DeleteRobot {
     pub name: String,
 }
 endpoint!(DeleteRobot: DELETE "robots/{name}", Access::Manager, Empty => Json<RobotDeletion>);
+
+/// Disables a robot account's secrets.
+///
+/// They stay rejected, even if a declaration supplies them again. A new secret makes the account work again.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DisableRobot {
+    /// The name of the account, with or without the `robot+` prefix.
+    /// A caller who is not an administrator can omit the scope, if the rest is unambiguous.
+    pub name: String,
+}
+endpoint!(DisableRobot: POST "robots/{name}/disable", Access::Manager, Empty => Json<RobotDeletion>);

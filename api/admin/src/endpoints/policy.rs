@@ -31,6 +31,9 @@ endpoint!(GetImagePolicyHistory: GET "policy/history", Access::VIEW, Empty => Js
 pub struct SetImagePolicy {
     /// Fail with 409 unless this is the current revision. 0 means that no policy is set.
     pub revision: Option<u64>,
+    /// Replace a policy that the chart declares, until its declaration changes. Requires the admin token.
+    #[serde(default, rename = "override", skip_serializing_if = "std::ops::Not::not")]
+    pub is_override: bool,
 }
 endpoint!(SetImagePolicy: PUT "policy", Access::ADMIN, Yaml => Json<SetPolicyResponse>);
 
@@ -73,6 +76,9 @@ endpoint!(GetRetentionHistory: GET "retention/history", Access::VIEW, Empty => J
 pub struct SetRetentionPolicy {
     /// Fail with 409 unless this is the current revision. 0 means that no policy is set.
     pub revision: Option<u64>,
+    /// Replace a policy that the chart declares, until its declaration changes. Requires the admin token.
+    #[serde(default, rename = "override", skip_serializing_if = "std::ops::Not::not")]
+    pub is_override: bool,
 }
 endpoint!(SetRetentionPolicy: PUT "retention", Access::ADMIN, Yaml => Json<SetPolicyResponse>);
 

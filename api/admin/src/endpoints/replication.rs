@@ -26,6 +26,9 @@ endpoint!(GetReplicationHistory: GET "replication/history", Access::ADMIN, Empty
 pub struct SetReplicationPolicy {
     /// Fail with 409 unless this is the current revision. 0 means that no policy is set.
     pub revision: Option<u64>,
+    /// Replace a policy that the chart declares, until its declaration changes. Requires the admin token.
+    #[serde(default, rename = "override", skip_serializing_if = "std::ops::Not::not")]
+    pub is_override: bool,
 }
 endpoint!(SetReplicationPolicy: PUT "replication", Access::ADMIN, Yaml => Json<SetPolicyResponse>);
 

@@ -89,7 +89,7 @@ pub struct RevocationResponse {
     pub log_id: u64,
 }
 
-/// The response to `DELETE robots/<name>`.
+/// The response to `DELETE robots/<name>` and `POST robots/<name>/disable`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RobotDeletion {
     /// The account's full name.
@@ -135,6 +135,15 @@ pub struct RobotAccount {
     /// no reason.
     #[serde(default)]
     pub rotation_reason: Option<String>,
+    /// Whether the secret was disabled. It then also counts as expired, and `expires_at` is null.
+    #[serde(default)]
+    pub disabled: bool,
+    /// The source that declares the account. Null if it was created by hand.
+    #[serde(default)]
+    pub source: Option<String>,
+    /// Whether it can be changed only in the chart's values.
+    #[serde(default)]
+    pub locked: bool,
     /// The details of a scoped account. Absent for other accounts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scoped: Option<ScopedAccount>,

@@ -21,6 +21,12 @@ pub struct PolicyResponse {
     /// Whether the response may be outdated because no quorum confirmed it.
     #[serde(default)]
     pub stale: bool,
+    /// The source that declares the policy. Null if there is none, or if a revision was requested.
+    #[serde(default)]
+    pub source: Option<String>,
+    /// Whether it can be changed only in the chart's values, or with an override.
+    #[serde(default)]
+    pub locked: bool,
 }
 
 /// The response to `GET policy/history`, `GET access/history` and `GET retention/history`.

@@ -26,6 +26,9 @@ pub struct TrustRootInfo {
     pub age_ms: u64,
     /// Whether an identity in the image policy uses it.
     pub is_used: bool,
+    /// The source that declares it. Null if there is none.
+    #[serde(default)]
+    pub declared_by: Option<String>,
 }
 
 /// The content of a trust root.

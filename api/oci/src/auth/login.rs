@@ -26,7 +26,6 @@ use super::challenge::unauthorized;
 use super::client::Client;
 use super::credential_kind::CredentialKind;
 use super::credentials::Credentials;
-use super::robot;
 use super::scope::Scope;
 use super::scoped_robot::ScopedRobot;
 use super::settings::AuthSettings;
@@ -34,6 +33,7 @@ use super::signing_keys::{SigningKeys, TokenKey};
 use super::sso_verify::UserCache;
 use super::token_use::TokenUses;
 use super::tokens::{Holder, Signer};
+use super::{robot, scan_worker};
 use crate::audit::{AuditSink, RequestEvent, RequestKind, RequestTarget};
 use crate::current_rules::CurrentRules;
 use crate::records::Record as _;
@@ -227,6 +227,31 @@ impl Auth {
     /// Returns the reason why the token is not accepted.
     pub async fn verify_oidc_token(
         &self,
+        rules: &Arc<AccessRules>,
+        token: &str,
+    ) -> Result<(OidcCaller, u64), TokenRejection> {
+        let by_policy = self.verify_by_policy(rules, token).await;
+        let Some(worker) = rules.scan_worker().filter(|worker| scan_worker::is_named_in(worker, token))
+        else {
+            return by_policy;
+        };
+        let can_scan = |caller: &OidcCaller| {
+            let permissions = rules.permissions(Caller::Oidc(Arc::new(caller.clone())));
+            permissions.decide_cluster(ClusterPermission::Scan).is_some()
+        };
+        match by_policy {
+            // A worker that has its own rule keeps its name, which other policies may refer to.
+            Ok(verified) if can_scan(&verified.0) => Ok(verified),
+            // The same name may belong to a service account of another Kubernetes cluster.
+            Ok(verified) => {
+                Ok(scan_worker::verify(&*self.parts().verifier, worker, token).await.unwrap_or(verified))
+            }
+            Err(_) => scan_worker::verify(&*self.parts().verifier, worker, token).await,
+        }
+    }
+
+    async fn verify_by_policy(
+        &self,
         rules: &AccessRules,
         token: &str,
     ) -> Result<(OidcCaller, u64), TokenRejection> {
@@ -272,7 +297,11 @@ impl Auth {
         auth_state: &AuthState,
         credentials: &'c Credentials,
     ) -> CredentialKind<'c> {
-        CredentialKind::of(credentials, &self.parts().admin_token, !auth_state.rules.issuers().is_empty())
+        CredentialKind::of(
+            credentials,
+            &self.parts().admin_token,
+            auth_state.rules.all_providers().next().is_some(),
+        )
     }
 
     /// Authenticates `credentials`. Adds the caller's name to the request's span, or records the failure in the

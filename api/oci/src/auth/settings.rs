@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trow_api_policy::access::AnonymousLimits;
+use trow_api_policy::access::{AnonymousLimits, ScanWorker};
 use trow_raft_consensus::Metadata;
 
 use super::client::Network;
@@ -36,6 +36,8 @@ pub struct AuthSettings {
     pub trusted_proxies: Vec<Network>,
     /// Whether the listener uses TLS (`server.tls`).
     pub tls: bool,
+    /// The chart's scan worker, if scanning is enabled.
+    pub scan_worker: Option<ScanWorker>,
 }
 
 impl AuthSettings {
@@ -43,7 +45,11 @@ impl AuthSettings {
     pub fn rules(&self, metadata: Metadata) -> CurrentRules {
         // The configuration lets a node without users listen beyond loopback only if `anonymous_push` is set explicitly.
         let push = self.anonymous_push || self.users.is_none();
-        CurrentRules::new(metadata, AnonymousLimits { pull: self.anonymous_pull, push })
+        CurrentRules::new(
+            metadata,
+            AnonymousLimits { pull: self.anonymous_pull, push },
+            self.scan_worker.clone(),
+        )
     }
 }
 
@@ -62,6 +68,7 @@ impl Default for AuthSettings {
             realm: None,
             trusted_proxies: Vec::new(),
             tls: false,
+            scan_worker: None,
         }
     }
 }

@@ -214,9 +214,15 @@ impl Auth {
 }
 
 fn expired_secret(name: &str, end: u64) -> Error {
+    if end == RobotSecret::DISABLED {
+        return unauthorized(format!(
+            "this secret of {ROBOT_PREFIX}{name} was disabled: the account needs a new one"
+        ));
+    }
     let end = expiry::format_timestamp(end);
     unauthorized(format!(
-        "the secret of {ROBOT_PREFIX}{name} expired at {end}: create a new one with `trow robot rotate`"
+        "the secret of {ROBOT_PREFIX}{name} expired at {end}: create a new one with `trow robot rotate`, or in the \
+         account's declaration"
     ))
 }
 
@@ -229,8 +235,7 @@ fn issuer_fingerprint(rules: &AccessRules, issued: &OidcCaller) -> Option<Finger
     let (name, _) = issued.provider_and_subject();
     // Adding `login` to a provider ends the sessions that were created with its tokens, which cannot be blocked.
     rules
-        .issuers()
-        .iter()
+        .all_providers()
         .find(|issuer| issuer.name == name && issuer.login.is_none())
         .map(Fingerprint::from_issuer)
 }

@@ -99,6 +99,9 @@ pub fn for_name(
     let caller = match who.parse::<Principal>() {
         _ if who == Caller::ADMIN => Caller::Admin,
         _ if who == Caller::ANONYMOUS => Caller::Anonymous,
+        _ if rules.scan_worker().is_some_and(|worker| worker.caller().name == who) => {
+            Caller::Oidc(Arc::new(OidcCaller { name: who.to_owned(), claims }))
+        }
         _ if who.strip_prefix(ROBOT_PREFIX).is_some_and(is_scoped_name) => {
             let account = accounts.and_then(|accounts| accounts.scoped.iter().find(|it| it.name == who));
             let why = || format!("{who} does not exist or has expired, or the policy is not the cluster's");

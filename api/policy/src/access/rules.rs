@@ -12,7 +12,7 @@ use super::pattern::Placeholders;
 use super::principal::Principal;
 use super::roles::RoleRule;
 use super::teams::ManageRule;
-use super::{AccessPolicy, Caller, LoginSettings, OidcCaller, OidcProvider, Permissions, Verb};
+use super::{AccessPolicy, Caller, LoginSettings, OidcCaller, OidcProvider, Permissions, ScanWorker, Verb};
 
 /// The maximum sizes in bytes of a token's subject and of its retained claims. Both are embedded in the tokens
 /// that Trow issues, and so must fit in an HTTP header.
@@ -42,6 +42,7 @@ pub struct AccessRules {
     by_token: Vec<(Principal, Mentions)>,
     /// The rules that let a person manage repositories.
     pub(super) manage_rules: Vec<ManageRule>,
+    scan_worker: Option<ScanWorker>,
 }
 
 /// The indexes of the groups and rules that list a principal.
@@ -76,7 +77,28 @@ impl AccessRules {
             by_name: all,
             by_token,
             manage_rules,
+            scan_worker: None,
         }
+    }
+
+    /// Adds the rule for the chart's scan worker, if there is one.
+    pub fn with_scan_worker(mut self, worker: Option<ScanWorker>) -> AccessRules {
+        if let Some(rule) = worker.as_ref().map(ScanWorker::rule) {
+            let mentions = || Mentions { groups: Vec::new(), rules: vec![self.policy.rules.len()] };
+            self.by_token.extend(rule.who.iter().map(|who| (who.clone(), mentions())));
+            self.policy.rules.push(rule);
+        }
+        AccessRules { scan_worker: worker, ..self }
+    }
+
+    /// Returns the chart's scan worker.
+    pub fn scan_worker(&self) -> Option<&ScanWorker> {
+        self.scan_worker.as_ref()
+    }
+
+    /// Returns the providers whose keys are needed: those of the policy, and that of the scan worker.
+    pub fn all_providers(&self) -> impl Iterator<Item = &OidcProvider> {
+        self.issuers().iter().chain(self.scan_worker().map(ScanWorker::provider))
     }
 
     /// Returns the text of the default policy, which applies until a policy is set.

@@ -19,7 +19,7 @@ pub fn schema() -> serde_json::Value {
 #[derive(JsonSchema)]
 #[schemars(rename_all = "camelCase", deny_unknown_fields)]
 #[expect(dead_code, reason = "only its schema is used")]
-struct Policy {
+pub(crate) struct Policy {
     /// Version of the policy format. Must be 1.
     #[schemars(range(min = 1, max = 1))]
     version: u32,

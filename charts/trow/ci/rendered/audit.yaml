@@ -198,6 +198,29 @@ data:
             scope: Namespaced
     mutating: []
 ---
+# Source: trow/templates/policies.yaml
+# The leader watches this ConfigMap and applies it, so whoever can write it is an administrator of Trow.
+# It exists even if nothing is declared, because a missing ConfigMap would not delete the last robot account.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: trow-policies
+  namespace: trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+data:
+  declaration.yaml: |
+    version: 1
+    policies:
+      pins: []
+      trustRoots: []
+    robots: []
+---
 # Source: trow/templates/rights.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -340,6 +363,11 @@ rules:
     resources: [imagepolicies/status]
     resourceNames: [trow]
     verbs: [patch]
+  # The declared policies and robot accounts.
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [trow-policies]
+    verbs: [get, list, watch]
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]
@@ -563,7 +591,7 @@ spec:
               app.kubernetes.io/component: node
       containers:
         - name: trow
-          image: ghcr.io/trow-registry/trow:1.0.0
+          image: docker.io/library/trow:1.0.0
           imagePullPolicy: IfNotPresent
           args: [serve]
           env:
@@ -750,7 +778,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: wait
-      image: ghcr.io/trow-registry/trow:1.0.0
+      image: docker.io/library/trow:1.0.0
       imagePullPolicy: IfNotPresent
       args: [cluster, wait, --for, healthy, --timeout, 2m]
       env:
@@ -883,7 +911,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: trow
-          image: ghcr.io/trow-registry/trow:1.0.0
+          image: docker.io/library/trow:1.0.0
           imagePullPolicy: IfNotPresent
           args: [serve, --check]
           env:

@@ -381,7 +381,7 @@ spec:
               app.kubernetes.io/component: node
       containers:
         - name: trow
-          image: ghcr.io/trow-registry/trow:1.0.0
+          image: docker.io/library/trow:1.0.0
           imagePullPolicy: IfNotPresent
           args: [serve]
           env:
@@ -572,7 +572,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: ghcr.io/trow-registry/trow:1.0.0
+              image: docker.io/library/trow:1.0.0
               imagePullPolicy: IfNotPresent
               args: ["backup","/backup","--keep=7","--verify"]
               env:
@@ -674,7 +674,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: restore
-              image: ghcr.io/trow-registry/trow:1.0.0
+              image: docker.io/library/trow:1.0.0
               imagePullPolicy: IfNotPresent
               args: ["restore","/backup"]
               env:
@@ -779,7 +779,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: wait
-      image: ghcr.io/trow-registry/trow:1.0.0
+      image: docker.io/library/trow:1.0.0
       imagePullPolicy: IfNotPresent
       args: [cluster, wait, --for, healthy, --timeout, 2m]
       env:
@@ -902,7 +902,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: trow
-          image: ghcr.io/trow-registry/trow:1.0.0
+          image: docker.io/library/trow:1.0.0
           imagePullPolicy: IfNotPresent
           args: [serve, --check]
           env:

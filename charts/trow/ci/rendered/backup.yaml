@@ -182,6 +182,29 @@ data:
             scope: Namespaced
     mutating: []
 ---
+# Source: trow/templates/policies.yaml
+# The leader watches this ConfigMap and applies it, so whoever can write it is an administrator of Trow.
+# It exists even if nothing is declared, because a missing ConfigMap would not delete the last robot account.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: trow-policies
+  namespace: trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+data:
+  declaration.yaml: |
+    version: 1
+    policies:
+      pins: []
+      trustRoots: []
+    robots: []
+---
 # Source: trow/templates/backup.yaml
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -462,6 +485,11 @@ rules:
     resources: [imagepolicies/status]
     resourceNames: [trow]
     verbs: [patch]
+  # The declared policies and robot accounts.
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [trow-policies]
+    verbs: [get, list, watch]
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]
@@ -657,7 +685,7 @@ spec:
               app.kubernetes.io/component: node
       containers:
         - name: trow
-          image: ghcr.io/trow-registry/trow:1.0.0
+          image: docker.io/library/trow:1.0.0
           imagePullPolicy: IfNotPresent
           args: [serve]
           env:
@@ -764,7 +792,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's template is immutable, so the name includes its hash.
-  name: trow-bind-1ca465ec
+  name: trow-bind-3054f259
   namespace: trow
   labels:
     app.kubernetes.io/instance: trow
@@ -796,7 +824,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: bind
-          image: ghcr.io/trow-registry/trow:1.0.0
+          image: docker.io/library/trow:1.0.0
           imagePullPolicy: IfNotPresent
           args: ["--version"]
           terminationMessagePolicy: FallbackToLogsOnError
@@ -870,7 +898,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: ghcr.io/trow-registry/trow:1.0.0
+              image: docker.io/library/trow:1.0.0
               imagePullPolicy: IfNotPresent
               args: ["backup","/backup","--keep=14"]
               env:
@@ -952,7 +980,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: restore
-              image: ghcr.io/trow-registry/trow:1.0.0
+              image: docker.io/library/trow:1.0.0
               imagePullPolicy: IfNotPresent
               args: ["restore","/backup"]
               env:
@@ -1037,7 +1065,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: wait
-      image: ghcr.io/trow-registry/trow:1.0.0
+      image: docker.io/library/trow:1.0.0
       imagePullPolicy: IfNotPresent
       args: [cluster, wait, --for, healthy, --timeout, 2m]
       env:
@@ -1142,7 +1170,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: trow
-          image: ghcr.io/trow-registry/trow:1.0.0
+          image: docker.io/library/trow:1.0.0
           imagePullPolicy: IfNotPresent
           args: [serve, --check]
           env:

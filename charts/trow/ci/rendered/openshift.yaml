@@ -196,6 +196,29 @@ data:
             scope: Namespaced
     mutating: []
 ---
+# Source: trow/templates/policies.yaml
+# The leader watches this ConfigMap and applies it, so whoever can write it is an administrator of Trow.
+# It exists even if nothing is declared, because a missing ConfigMap would not delete the last robot account.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: trow-policies
+  namespace: trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+data:
+  declaration.yaml: |
+    version: 1
+    policies:
+      pins: []
+      trustRoots: []
+    robots: []
+---
 # Source: trow/templates/backup.yaml
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -499,6 +522,11 @@ rules:
     resources: [imagepolicies/status]
     resourceNames: [trow]
     verbs: [patch]
+  # The declared policies and robot accounts.
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [trow-policies]
+    verbs: [get, list, watch]
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]
@@ -698,7 +726,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: node-config
-          image: ghcr.io/trow-registry/trow:1.0.0
+          image: docker.io/library/trow:1.0.0
           imagePullPolicy: IfNotPresent
           args:
             - node-config
@@ -829,7 +857,7 @@ spec:
               app.kubernetes.io/component: node
       containers:
         - name: trow
-          image: ghcr.io/trow-registry/trow:1.0.0
+          image: docker.io/library/trow:1.0.0
           imagePullPolicy: IfNotPresent
           args: [serve]
           env:
@@ -936,7 +964,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's template is immutable, so the name includes its hash.
-  name: trow-bind-452c0389
+  name: trow-bind-c12c26bd
   namespace: trow
   labels:
     app.kubernetes.io/instance: trow
@@ -965,7 +993,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: bind
-          image: ghcr.io/trow-registry/trow:1.0.0
+          image: docker.io/library/trow:1.0.0
           imagePullPolicy: IfNotPresent
           args: ["--version"]
           terminationMessagePolicy: FallbackToLogsOnError
@@ -1035,7 +1063,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: ghcr.io/trow-registry/trow:1.0.0
+              image: docker.io/library/trow:1.0.0
               imagePullPolicy: IfNotPresent
               args: ["backup","/backup","--keep=7"]
               env:
@@ -1114,7 +1142,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: restore
-              image: ghcr.io/trow-registry/trow:1.0.0
+              image: docker.io/library/trow:1.0.0
               imagePullPolicy: IfNotPresent
               args: ["restore","/backup"]
               env:
@@ -1196,7 +1224,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: wait
-      image: ghcr.io/trow-registry/trow:1.0.0
+      image: docker.io/library/trow:1.0.0
       imagePullPolicy: IfNotPresent
       args: [cluster, wait, --for, healthy, --timeout, 2m]
       env:
@@ -1298,7 +1326,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: trow
-          image: ghcr.io/trow-registry/trow:1.0.0
+          image: docker.io/library/trow:1.0.0
           imagePullPolicy: IfNotPresent
           args: [serve, --check]
           env:

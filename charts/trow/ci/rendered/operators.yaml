@@ -1866,6 +1866,29 @@ data:
       ]
     }
 ---
+# Source: trow/templates/policies.yaml
+# The leader watches this ConfigMap and applies it, so whoever can write it is an administrator of Trow.
+# It exists even if nothing is declared, because a missing ConfigMap would not delete the last robot account.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: trow-policies
+  namespace: trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+data:
+  declaration.yaml: |
+    version: 1
+    policies:
+      pins: []
+      trustRoots: []
+    robots: []
+---
 # Source: trow/templates/access.yaml
 # Trow derives access rules from RBAC. It reads these objects only if the access policy trusts service account tokens.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -2122,6 +2145,11 @@ rules:
     resources: [imagepolicies/status]
     resourceNames: [trow]
     verbs: [patch]
+  # The declared policies and robot accounts.
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [trow-policies]
+    verbs: [get, list, watch]
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]
@@ -2317,7 +2345,7 @@ spec:
               app.kubernetes.io/component: node
       containers:
         - name: trow
-          image: ghcr.io/trow-registry/trow:1.0.0
+          image: docker.io/library/trow:1.0.0
           imagePullPolicy: IfNotPresent
           args: [serve]
           env:
@@ -2690,7 +2718,7 @@ spec:
             summary: "The secret of robot account {{ $labels.robot }} expires within 14 days or has expired"
             description: >-
               Run `trow robot rotate NAME` and update the clients within a day.
-              If the account is unused, run `trow robot delete NAME`.
+              If the account is unused, run `trow robot delete NAME`. For a declared account, change its secret and `expires` instead.
             runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowrobotexpires
 
         - alert: TrowRobotSecretExposed
@@ -2739,6 +2767,31 @@ spec:
               Pulls and admission continue, but scaling, PodDisruptionBudget updates and ImagePolicy changes are delayed.
               Check the node's log, the API server, and any NetworkPolicy that restricts egress from Trow's Pods.
             runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowkubernetessilent
+
+        - alert: TrowDeclarationFailed
+          # During a rolling upgrade, a declaration can fail until every node has the new version and settings.
+          expr: max by (namespace) (trow_declaration_failed) > 0
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: "Trow has failed to apply the policies and robot accounts in its Helm values for 15 minutes"
+            description: >-
+              The previous state is still in force, and a new cluster may accept only the admin token.
+              Run `trow cluster status` for the cause, then correct the values or the Secret that it names.
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowdeclarationfailed
+
+        - alert: TrowPolicyOverridden
+          expr: max by (namespace) (trow_declaration_overridden_policies) > 0
+          for: 1h
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $value }} declared policies have been overridden with the admin token for an hour"
+            description: >-
+              The policies in force differ from the Helm values. Run `trow cluster status` to list them.
+              Add the emergency change to the values, or set the declared policy again with `--override`.
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowpolicyoverridden
 
         - alert: TrowPeerCertificateNotRenewed
           expr: trow_peer_certificate_expiry_timestamp_seconds - time() < 20 * 86400
@@ -2796,7 +2849,7 @@ spec:
             summary: "The Trow scan worker has not connected for 45 minutes, or has never connected"
             description: >-
               New images are not scanned, and existing results are not updated. Run `trow scan status` and check the worker's log.
-              Make sure that the access policy grants the worker `cluster: [scan]`.
+              Unless the Helm chart runs it with `kubernetes.enabled`, the access policy must grant the worker `cluster: [scan]`.
             runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowscanworkerdown
 
         - alert: TrowScanDatabaseStale
@@ -2900,7 +2953,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: wait
-      image: ghcr.io/trow-registry/trow:1.0.0
+      image: docker.io/library/trow:1.0.0
       imagePullPolicy: IfNotPresent
       args: [cluster, wait, --for, healthy, --timeout, 2m]
       env:
@@ -3005,7 +3058,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: trow
-          image: ghcr.io/trow-registry/trow:1.0.0
+          image: docker.io/library/trow:1.0.0
           imagePullPolicy: IfNotPresent
           args: [serve, --check]
           env:

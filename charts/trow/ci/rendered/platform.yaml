@@ -199,6 +199,32 @@ kind: ConfigMap
 metadata:
   name: owner
 ---
+# Source: trow/templates/policies.yaml
+# The leader watches this ConfigMap and applies it, so whoever can write it is an administrator of Trow.
+# It exists even if nothing is declared, because a missing ConfigMap would not delete the last robot account.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: trow-policies
+  namespace: trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    cost-center: "12345678"
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+  annotations:
+    example.com/owner: platform
+data:
+  declaration.yaml: |
+    version: 1
+    policies:
+      pins: []
+      trustRoots: []
+    robots: []
+---
 # Source: trow/templates/access.yaml
 # Trow derives access rules from RBAC. It reads these objects only if the access policy trusts service account tokens.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -488,6 +514,11 @@ rules:
     resources: [imagepolicies/status]
     resourceNames: [trow]
     verbs: [patch]
+  # The declared policies and robot accounts.
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [trow-policies]
+    verbs: [get, list, watch]
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]

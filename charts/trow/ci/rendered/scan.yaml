@@ -109,7 +109,7 @@ metadata:
     trow.io/namespace: trow
 ---
 # Source: trow/templates/scan.yaml
-# The worker's identity in Trow's access policy. It has no Kubernetes API permissions.
+# The worker's identity in Trow. It has no Kubernetes API permissions.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -280,6 +280,29 @@ data:
             resources: [jobs, cronjobs]
             scope: Namespaced
     mutating: []
+---
+# Source: trow/templates/policies.yaml
+# The leader watches this ConfigMap and applies it, so whoever can write it is an administrator of Trow.
+# It exists even if nothing is declared, because a missing ConfigMap would not delete the last robot account.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: trow-policies
+  namespace: trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+data:
+  declaration.yaml: |
+    version: 1
+    policies:
+      pins: []
+      trustRoots: []
+    robots: []
 ---
 # Source: trow/templates/access.yaml
 # Trow derives access rules from RBAC. It reads these objects only if the access policy trusts service account tokens.
@@ -537,6 +560,11 @@ rules:
     resources: [imagepolicies/status]
     resourceNames: [trow]
     verbs: [patch]
+  # The declared policies and robot accounts.
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [trow-policies]
+    verbs: [get, list, watch]
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]
@@ -714,7 +742,7 @@ spec:
               mountPath: /trivy
       containers:
         - name: worker
-          image: ghcr.io/trow-registry/trow:1.0.0
+          image: docker.io/library/trow:1.0.0
           imagePullPolicy: IfNotPresent
           args:
             - scan
@@ -873,12 +901,17 @@ spec:
               app.kubernetes.io/component: node
       containers:
         - name: trow
-          image: ghcr.io/trow-registry/trow:1.0.0
+          image: docker.io/library/trow:1.0.0
           imagePullPolicy: IfNotPresent
           args: [serve]
           env:
             - name: POD_GRACE_PERIOD_SECONDS
               value: "600"
+            # The nodes grant `scan` to this account's token. These are not settings, because earlier images reject unknown settings.
+            - name: SCAN_WORKER_SERVICE_ACCOUNT
+              value: "trow-scan"
+            - name: SCAN_WORKER_AUDIENCE
+              value: "trow"
             - name: TROW_CONFIG
               value: /trow-settings/trow.toml
             - name: TROW_DATA_DIR
@@ -1036,7 +1069,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: wait
-      image: ghcr.io/trow-registry/trow:1.0.0
+      image: docker.io/library/trow:1.0.0
       imagePullPolicy: IfNotPresent
       args: [cluster, wait, --for, healthy, --timeout, 2m]
       env:
@@ -1161,7 +1194,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: trow
-          image: ghcr.io/trow-registry/trow:1.0.0
+          image: docker.io/library/trow:1.0.0
           imagePullPolicy: IfNotPresent
           args: [serve, --check]
           env:

@@ -281,6 +281,29 @@ data:
             resources: [pods/ephemeralcontainers]
             scope: Namespaced
 ---
+# Source: trow/templates/policies.yaml
+# The leader watches this ConfigMap and applies it, so whoever can write it is an administrator of Trow.
+# It exists even if nothing is declared, because a missing ConfigMap would not delete the last robot account.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: trow-policies
+  namespace: trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+data:
+  declaration.yaml: |
+    version: 1
+    policies:
+      pins: []
+      trustRoots: []
+    robots: []
+---
 # Source: trow/templates/access.yaml
 # Trow derives access rules from RBAC. It reads these objects only if the access policy trusts service account tokens.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -537,6 +560,11 @@ rules:
     resources: [imagepolicies/status]
     resourceNames: [trow]
     verbs: [patch]
+  # The declared policies and robot accounts.
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [trow-policies]
+    verbs: [get, list, watch]
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]
@@ -761,7 +789,7 @@ spec:
               app.kubernetes.io/component: node
       containers:
         - name: trow
-          image: ghcr.io/trow-registry/trow@sha256:0f53b1f2bcc5a0a51b2b9a21b7f4b0a5ad8e0e0b2a8c5e4c52ea1d1c3d6f9d10
+          image: docker.io/library/trow@sha256:0f53b1f2bcc5a0a51b2b9a21b7f4b0a5ad8e0e0b2a8c5e4c52ea1d1c3d6f9d10
           imagePullPolicy: IfNotPresent
           args: [serve]
           env:
@@ -983,7 +1011,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: wait
-      image: ghcr.io/trow-registry/trow@sha256:0f53b1f2bcc5a0a51b2b9a21b7f4b0a5ad8e0e0b2a8c5e4c52ea1d1c3d6f9d10
+      image: docker.io/library/trow@sha256:0f53b1f2bcc5a0a51b2b9a21b7f4b0a5ad8e0e0b2a8c5e4c52ea1d1c3d6f9d10
       imagePullPolicy: IfNotPresent
       args: [cluster, wait, --for, healthy, --timeout, 2m]
       env:
@@ -1124,7 +1152,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: trow
-          image: ghcr.io/trow-registry/trow@sha256:0f53b1f2bcc5a0a51b2b9a21b7f4b0a5ad8e0e0b2a8c5e4c52ea1d1c3d6f9d10
+          image: docker.io/library/trow@sha256:0f53b1f2bcc5a0a51b2b9a21b7f4b0a5ad8e0e0b2a8c5e4c52ea1d1c3d6f9d10
           imagePullPolicy: IfNotPresent
           args: [serve, --check]
           env:

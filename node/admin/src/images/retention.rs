@@ -11,6 +11,7 @@ use trow_api_admin::endpoints::policy::{
 use trow_api_admin::types::images::{InUseTracking, PlannedDeletion, RetentionPlan};
 use trow_api_admin::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse};
 use trow_api_admin::types::target::Target;
+use trow_api_policy::declaration::PolicyName;
 use trow_api_policy::image_policy::LENGTH_MAX;
 use trow_api_policy::retention::plan::{Clock, PendingDeletion};
 use trow_api_policy::retention::usage::Usage;
@@ -20,9 +21,10 @@ use trow_blobs::gc::{Settings, in_use};
 use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::{PolicyKind, StateError, View};
 use trow_raft_types::command::HISTORY_LEVEL;
-use trow_raft_types::{Command, Outcome, Rejection, RepoName};
+use trow_raft_types::{Applied, Command, Outcome, Rejection, RepoName};
 
 use super::Images;
+use crate::apply::owner::ManualChange;
 use crate::error::AdminError;
 use crate::metadata::{Committed, accepted, commit_response, read_or_stale};
 use crate::request::{self, Request};
@@ -39,7 +41,7 @@ pub(crate) fn routes(routes: &mut Scope<'_, Images>) {
 }
 
 async fn get(r: Request<GetRetentionPolicy, Images>) -> Result<PolicyResponse, AdminError> {
-    revisions::get(&r.metadata, PolicyKind::Retention, r.parameters()?.revision, current(&r.metadata)).await
+    revisions::get(&r.metadata, PolicyName::Retention, r.parameters()?.revision, current(&r.metadata)).await
 }
 
 async fn history(r: Request<GetRetentionHistory, Images>) -> Result<PolicyHistory, AdminError> {
@@ -47,7 +49,7 @@ async fn history(r: Request<GetRetentionHistory, Images>) -> Result<PolicyHistor
 }
 
 async fn set(r: Request<SetRetentionPolicy, Images>) -> Result<Committed<SetPolicyResponse>, AdminError> {
-    r.state.change(replace(&r.metadata, r.actor(), r.state.settings, r.parameters()?, r.body())).await
+    r.state.change(replace(&r, r.parameters()?)).await
 }
 
 async fn current_plan(r: Request<GetRetentionPlan, Images>) -> Result<RetentionPlan, AdminError> {
@@ -65,26 +67,26 @@ async fn current(metadata: &Metadata) -> Result<PolicyResponse, AdminError> {
         .map(|row| (row.revision, String::from_utf8_lossy(&row.document).into_owned()))
         .unzip();
     let warnings = blocking(move || RetentionPolicy::load(&view)?.warnings(&view)).await?;
-    Ok(PolicyResponse { revision, document, warnings, stale })
+    Ok(PolicyResponse { revision, document, warnings, stale, ..PolicyResponse::default() })
 }
 
-async fn read(body: Body) -> Result<(RetentionPolicy, String), AdminError> {
-    let text = request::text(body, "a retention policy", LENGTH_MAX).await?;
-    Ok((RetentionPolicy::parse(&text).map_err(AdminError::Policy)?, text))
+async fn read(body: Body) -> Result<String, AdminError> {
+    request::text(body, "a retention policy", LENGTH_MAX).await
 }
 
 async fn check(r: Request<CheckRetentionPolicy, Images>) -> Result<PolicyCheck, AdminError> {
-    let metadata = &r.metadata;
-    let settings = r.state.settings;
-    let body = r.body();
-    let (rules, _) = validate(metadata, body).await?;
-    Ok(PolicyCheck { warnings: warnings(metadata, settings, &rules).await?, ..PolicyCheck::default() })
+    let warnings = validate(&r.metadata, r.state.settings, &read(r.body()).await?).await?;
+    Ok(PolicyCheck { warnings, ..PolicyCheck::default() })
 }
 
-/// Reads a policy that every member can apply.
-async fn validate(metadata: &Metadata, body: Body) -> Result<(RetentionPolicy, String), AdminError> {
-    let (rules, text) = read(body).await?;
-    crate::syntax::check(metadata, "retention policy", |syntax| RetentionPolicy::parse_as(&text, syntax))?;
+/// Rejects a policy that some member cannot apply, and returns the warnings of any other.
+pub(crate) async fn validate(
+    metadata: &Metadata,
+    settings: Settings,
+    text: &str,
+) -> Result<Vec<String>, AdminError> {
+    let rules = RetentionPolicy::parse(text).map_err(AdminError::Policy)?;
+    crate::syntax::check(metadata, "retention policy", |syntax| RetentionPolicy::parse_as(text, syntax))?;
     if !rules.ignored_pullers.is_empty() {
         metadata.check_level(HISTORY_LEVEL).map_err(|error| {
             AdminError::Conflict(format!(
@@ -92,7 +94,7 @@ async fn validate(metadata: &Metadata, body: Body) -> Result<(RetentionPolicy, S
             ))
         })?;
     }
-    Ok((rules, text))
+    Ok(warnings(metadata, settings, &rules).await?)
 }
 
 async fn warnings(
@@ -117,17 +119,27 @@ async fn warnings(
 }
 
 async fn replace(
+    r: &Request<SetRetentionPolicy, Images>,
+    query: SetRetentionPolicy,
+) -> Result<Committed<SetPolicyResponse>, AdminError> {
+    let text = read(r.body()).await?;
+    let manual = ManualChange::check(r, PolicyName::Retention, query.is_override)?;
+    let mut warnings = validate(&r.metadata, r.state.settings, &text).await?;
+    warnings.extend(manual.record(r, &text).await?);
+    let applied = commit_policy(&r.metadata, r.actor(), query.revision, text).await?;
+    let log_id = applied.index;
+    Ok(commit_response(SetPolicyResponse { revision: log_id, converted: false, warnings, log_id }, &applied))
+}
+
+/// Sets a validated policy if the current revision is `base`.
+pub(crate) async fn commit_policy(
     metadata: &Metadata,
     actor: &str,
-    settings: Settings,
-    query: SetRetentionPolicy,
-    body: Body,
-) -> Result<Committed<SetPolicyResponse>, AdminError> {
-    let (rules, text) = validate(metadata, body).await?;
-    let warnings = warnings(metadata, settings, &rules).await?;
-    let applied = metadata
-        .propose(actor, Command::SetRetention { base: query.revision, document: text.into() })
-        .await?;
+    base: Option<u64>,
+    text: String,
+) -> Result<Applied, AdminError> {
+    let deletes = RetentionPolicy::parse(&text).is_ok_and(|rules| rules.deletion_enabled);
+    let applied = metadata.propose(actor, Command::SetRetention { base, document: text.into() }).await?;
     if let Outcome::Rejected(Rejection::RevisionDiffers { current }) = applied.outcome {
         return Err(AdminError::Conflict(format!(
             "the retention policy was not set, because it has changed to revision {current}: see `trow retention \
@@ -135,9 +147,8 @@ async fn replace(
         )));
     }
     let applied = accepted(applied)?;
-    tracing::info!(revision = applied.index, deletes = rules.deletion_enabled, "retention policy updated");
-    let log_id = applied.index;
-    Ok(commit_response(SetPolicyResponse { revision: log_id, converted: false, warnings, log_id }, &applied))
+    tracing::info!(revision = applied.index, deletes, "retention policy updated");
+    Ok(applied)
 }
 
 /// Plans deletions under the policy in `body`, or under the current policy.
@@ -148,7 +159,7 @@ async fn plan(
     body: Option<Body>,
 ) -> Result<RetentionPlan, AdminError> {
     let rules = Arc::new(match body {
-        Some(body) => read(body).await?.0,
+        Some(body) => RetentionPolicy::parse(&read(body).await?).map_err(AdminError::Policy)?,
         None => steps.read(RetentionPolicy::load).await?,
     });
     let deletes = deletes(&rules, settings);

@@ -4,28 +4,25 @@ use std::collections::BTreeMap;
 
 use trow_api_admin::types::backup::ConfigurationItem;
 use trow_api_admin::types::target::Target;
+use trow_api_oci::auth::robot::DisabledSecret;
 use trow_api_oci::auth::scoped_robot::ScopedRobot;
 use trow_api_oci::auth::sso_user::SsoUser;
 use trow_api_oci::cooldown::Approval;
 use trow_api_oci::records::Record;
 use trow_api_oci::trust_roots::StoredRoot;
+use trow_api_policy::declaration::{ObjectName, PolicyName};
 use trow_api_policy::replication::{ReplicationPolicy, Rule};
+use trow_api_spec::{UpstreamImage, UpstreamName};
 use trow_raft_consensus::metadata::SuccessorError;
-use trow_raft_state::{PolicyKind, PolicyRow, StateError, View};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Digest, RecordChange, RecordKind, Reference, RepoName, Robot};
 
 use super::replaced::ReplacedPolicies;
+use crate::apply::owner::Owner;
+use crate::robots::disable::keep_disabled;
 use crate::robots::scoped;
 
-/// The policies that administrators write, each with its name and its CLI command.
-pub(super) const POLICIES: [(PolicyKind, &str, &str); 4] = [
-    (PolicyKind::Access, "access", "access"),
-    (PolicyKind::Policy, "image", "policy"),
-    (PolicyKind::Retention, "retention", "retention"),
-    (PolicyKind::Replication, "replication", "replication"),
-];
-
-/// What a restore keeps.
+/// What a restore keeps, in addition to the objects that the chart declares.
 #[derive(Clone, Copy)]
 pub(super) struct Keep {
     pub(super) everything: bool,
@@ -34,29 +31,42 @@ pub(super) struct Keep {
 }
 
 enum Object {
-    Policy(PolicyKind, Vec<u8>),
+    Policy(PolicyName, Vec<u8>),
     Robot(String, Box<Robot>),
     Record(RecordKind, String),
     Pin(RepoName, Reference),
 }
 
-/// Returns a policy's current revision.
-pub(super) fn policy(view: &View, kind: PolicyKind) -> Result<Option<PolicyRow>, StateError> {
-    match kind {
-        PolicyKind::Access => view.access(),
-        PolicyKind::Roles => view.roles(),
-        PolicyKind::Policy => view.policy(),
-        PolicyKind::Retention => view.retention(),
-        PolicyKind::Replication => view.replication(),
+impl Object {
+    /// Returns the name under which the object can be declared.
+    fn declared_name(&self) -> Option<ObjectName> {
+        match self {
+            Object::Policy(name, _) => Some(ObjectName::Policy(*name)),
+            Object::Robot(name, _) => Some(ObjectName::Robot(name.clone())),
+            Object::Record(kind, key) => {
+                (kind.name == StoredRoot::KIND.name).then(|| ObjectName::TrustRoot(key.clone()))
+            }
+            Object::Pin(repo, reference) => Some(ObjectName::Pin(UpstreamImage {
+                name: UpstreamName::from_stored(repo)?,
+                reference: reference.clone(),
+            })),
+        }
+    }
+
+    fn is_kept(&self, cluster: &View, keep: Keep) -> Result<bool, StateError> {
+        let owner = self.declared_name().map(|name| Owner::of(cluster, &name)).transpose()?.flatten();
+        let is_managed = keep.image_policy && matches!(self, Object::Policy(PolicyName::Image, _));
+        Ok(keep.everything || is_managed || owner.is_some_and(|owner| owner.is_locked))
     }
 }
 
 /// Lists what a restore replaces by default.
 pub(super) fn list(view: &View, is_image_policy_managed: bool) -> Result<Vec<ConfigurationItem>, StateError> {
-    let is_listed = |object: &Object| {
-        !(is_image_policy_managed && matches!(object, Object::Policy(PolicyKind::Policy, _)))
-    };
-    Ok(objects(view)?.into_iter().filter(|(_, object)| is_listed(object)).map(|(item, _)| item).collect())
+    let (keep, mut items) = (Keep { everything: false, image_policy: is_image_policy_managed }, Vec::new());
+    for (item, object) in objects(view)? {
+        items.extend((!object.is_kept(view, keep)?).then_some(item));
+    }
+    Ok(items)
 }
 
 fn objects(view: &View) -> Result<Vec<(ConfigurationItem, Object)>, StateError> {
@@ -66,12 +76,12 @@ fn objects(view: &View) -> Result<Vec<(ConfigurationItem, Object)>, StateError> 
         digest: None,
     };
     let mut all = Vec::new();
-    for (kind, name, _) in POLICIES {
-        let Some(row) = policy(view, kind)?.filter(|row| !row.document.is_empty()) else { continue };
+    for name in PolicyName::ALL {
+        let Some(row) = name.current(view)?.filter(|row| !row.document.is_empty()) else { continue };
         let digest = Some(Digest::sha256(&row.document));
         all.push((
-            ConfigurationItem { digest, ..item("policy", name) },
-            Object::Policy(kind, row.document.to_vec()),
+            ConfigurationItem { digest, ..item("policy", name.as_str()) },
+            Object::Policy(name, row.document.to_vec()),
         ));
     }
     for (name, row) in view.robots()? {
@@ -104,20 +114,18 @@ fn objects(view: &View) -> Result<Vec<(ConfigurationItem, Object)>, StateError> 
 pub(super) fn changes(backup: &View, cluster: &View, keep: Keep) -> Result<Vec<Command>, SuccessorError> {
     let (mut commands, mut replaced, mut scopes) = (Vec::new(), Vec::new(), BTreeMap::<String, i64>::new());
     let change = |change: RecordChange| Command::ChangeRecords { changes: vec![change], audit: None };
+    let mut robots = BTreeMap::from_iter(backup.robots()?.into_iter().map(|(name, row)| (name, row.robot)));
     for (item, object) in objects(cluster)? {
+        let is_kept = object.is_kept(cluster, keep)?;
+        if let Some(name) = object.declared_name().filter(|_| is_kept) {
+            commands.extend(copy_record(backup, cluster, Owner::KIND, &name.to_string())?.map(change));
+        }
         match object {
-            Object::Policy(kind, text) if policy(backup, kind)?.is_some_and(|row| row.document == text) => {}
-            Object::Policy(kind, text)
-                if keep.everything || (keep.image_policy && kind == PolicyKind::Policy) =>
-            {
-                commands.push(set_policy(cluster, kind, text)?);
-            }
+            Object::Policy(name, text) if name.current(backup)?.is_some_and(|row| row.document == text) => {}
+            Object::Policy(name, text) if is_kept => commands.push(set_policy(cluster, name, text)?),
             Object::Policy(..) => replaced.push(item.name),
-            _ if !keep.everything => {}
-            Object::Robot(name, robot) => {
-                let base = backup.robot(&name)?.map_or(0, |row| row.revision);
-                commands.push(Command::PutRobot { name, base, robot: *robot });
-            }
+            _ if !is_kept => {}
+            Object::Robot(name, robot) => drop(robots.insert(name, *robot)),
             Object::Record(kind, key) => {
                 // A login to the new cluster must not lift a block.
                 if kind.name == SsoUser::KIND.name
@@ -139,6 +147,18 @@ pub(super) fn changes(backup: &View, cluster: &View, keep: Keep) -> Result<Vec<C
             }
         }
     }
+    let mut disabled = Vec::new();
+    DisabledSecret::scan(cluster, |key, _| disabled.push(key.to_owned()))?;
+    for key in disabled {
+        commands.extend(copy_record(backup, cluster, DisabledSecret::KIND, &key)?.map(change));
+    }
+    for (name, mut robot) in robots {
+        [backup, cluster].into_iter().try_for_each(|view| keep_disabled(view, &mut robot))?;
+        let old = backup.robot(&name)?;
+        if old.as_ref().is_none_or(|row| row.robot != robot) {
+            commands.push(Command::PutRobot { name, base: old.map_or(0, |row| row.revision), robot });
+        }
+    }
     for (scope, added) in scopes {
         let counted =
             scoped::count(backup, &[scope], added).map_err(|why| SuccessorError::Keep(why.to_string()))?;
@@ -148,14 +168,25 @@ pub(super) fn changes(backup: &View, cluster: &View, keep: Keep) -> Result<Vec<C
     Ok(commands)
 }
 
-fn set_policy(cluster: &View, kind: PolicyKind, text: Vec<u8>) -> Result<Command, StateError> {
+/// Returns the change that makes a record of the `backup` the same as the `cluster`'s, unless it already is.
+fn copy_record(
+    backup: &View,
+    cluster: &View,
+    kind: RecordKind,
+    key: &str,
+) -> Result<Option<RecordChange>, StateError> {
+    let (old, new) = (backup.record(kind, key)?, cluster.record(kind, key)?.map(|row| row.value));
+    let base = old.as_ref().map_or(0, |row| row.revision);
+    Ok((old.map(|row| row.value) != new).then(|| kind.change(key, base, new.map(Into::into))))
+}
+
+fn set_policy(cluster: &View, name: PolicyName, text: Vec<u8>) -> Result<Command, StateError> {
     let (base, document) = (None, text.into());
-    Ok(match kind {
-        PolicyKind::Access => Command::SetAccess { base, document },
-        PolicyKind::Roles => Command::SetRoles { document },
-        PolicyKind::Policy => Command::SetPolicy { base, document },
-        PolicyKind::Retention => Command::SetRetention { base, document },
-        PolicyKind::Replication => {
+    Ok(match name {
+        PolicyName::Access => Command::SetAccess { base, document },
+        PolicyName::Image => Command::SetPolicy { base, document },
+        PolicyName::Retention => Command::SetRetention { base, document },
+        PolicyName::Replication => {
             let rules = ReplicationPolicy::load(cluster)?.rules.iter().map(Rule::spec).collect();
             Command::SetReplication { base, document, rules }
         }

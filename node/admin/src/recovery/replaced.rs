@@ -5,10 +5,9 @@ use trow_api_admin::types::finding::Finding;
 use trow_api_admin::types::status::ClusterStatus;
 use trow_api_admin::warnings::WarningSource;
 use trow_api_oci::records::{Record, Stored, UnknownFields};
+use trow_api_policy::declaration::PolicyName;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{RecordClass, RecordKind, RecordName, clock};
-
-use super::existing::{POLICIES, policy};
 
 /// How long the warning lasts unless the policy is changed, in milliseconds.
 const NOTICE: u64 = 7 * 24 * 3_600_000;
@@ -17,7 +16,7 @@ const NOTICE: u64 = 7 * 24 * 3_600_000;
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct ReplacedPolicies {
-    /// Their names in [`POLICIES`].
+    /// Their names, as in a declaration.
     names: Vec<String>,
     /// The time of the restore, in Unix milliseconds.
     at: u64,
@@ -43,11 +42,12 @@ impl WarningSource for ReplacedPolicyWarnings {
     fn warnings(&self, view: &View, _: &ClusterStatus) -> Result<Vec<Finding>, StateError> {
         let Stored { revision, value } = ReplacedPolicies::get(view, "")?.unwrap_or_default();
         let (mut warnings, is_recent) = (Vec::new(), clock::now().saturating_sub(value.at) < NOTICE);
-        for (kind, name, command) in POLICIES {
+        for policy in PolicyName::ALL {
+            let (name, command) = (policy.as_str(), policy.command());
             if !is_recent || !value.names.iter().any(|replaced| replaced == name) {
                 continue;
             }
-            let effect = match policy(view, kind)? {
+            let effect = match policy.current(view)? {
                 Some(row) if row.revision > revision => continue,
                 Some(_) => "replaced it with the backup's",
                 None => "removed it, because the backup had none",

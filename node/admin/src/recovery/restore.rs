@@ -13,7 +13,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 use trow_api_admin::types::backup::{ExistingConfiguration, RestoreStatus};
-use trow_kubernetes::Origin;
+use trow_kubernetes::{DeclarationObjects, Origin};
 use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::View;
 use trow_raft_types::command::{BACKUP_LEVEL, RestoreStep, SYSTEM};
@@ -22,6 +22,7 @@ use trow_raft_types::{BackupId, Command, Outcome, Rejection};
 use super::ClusterReplacer;
 use super::RecoveryError::{self, Refused, Unavailable};
 use super::existing::{self, Keep};
+use crate::apply::wait_for_first_attempt;
 use crate::policy::GetPolicySource;
 
 /// How long a read waits for a quorum.
@@ -39,6 +40,8 @@ pub struct Restore {
     pub allow_bootstrap: AllowBootstrap,
     /// Reports whether a Kubernetes object manages the image policy.
     pub policy_source: GetPolicySource,
+    /// The chart's declaration, on Kubernetes.
+    pub declaration: Option<DeclarationObjects>,
 }
 
 impl Restore {
@@ -94,7 +97,10 @@ impl Restore {
     pub async fn begin(&self, backup: BackupId) -> Result<RestoreStatus, RecoveryError> {
         match self.status(backup).await? {
             other @ (RestoreStatus::NoCluster | RestoreStatus::Done { .. }) => Ok(other),
-            _ => {
+            status => {
+                if let (RestoreStatus::Possible, Some(objects)) = (status, &self.declaration) {
+                    wait_for_first_attempt(&self.replacer.metadata, objects).await;
+                }
                 propose_step(&self.replacer.metadata, RestoreStep::Fill).await.map(|()| RestoreStatus::Begun)
             }
         }

@@ -18,7 +18,9 @@ use trow_api_policy::access::{Permissions, ROBOT_PREFIX, Restriction};
 use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::clock::now;
-use trow_raft_types::{Recipient, RecordAudit, RecordChange, RecordClass, RecordKind, RecordName};
+use trow_raft_types::{
+    Recipient, RecordAudit, RecordChange, RecordClass, RecordKind, RecordName, RobotSecret,
+};
 
 use super::{overlap_warning, unknown};
 use crate::error::AdminError;
@@ -137,6 +139,24 @@ pub(super) async fn delete(
         body: RobotDeletion { name: Some(format!("{ROBOT_PREFIX}{key}")), log_id: index, warnings },
         index,
     })
+}
+
+/// Rejects the account's secrets until it is rotated. Returns its key and the log index of the change.
+pub(super) async fn disable(
+    auth: &Auth,
+    caller: &Permissions,
+    name: &str,
+) -> Result<(String, u64), AdminError> {
+    let key = resolve(auth, caller, name).await?;
+    let plan = |view: &View| {
+        let Stored { revision, value: old } = find(view, caller, &key)?;
+        let secret = ScopedSecret { expires_at: RobotSecret::DISABLED, ..old.secret };
+        let account = ScopedRobot { secret, previous: None, ..old };
+        let (changes, audit) = (vec![account.put(&key, revision)], Some(audit(&key, "disabled", &account)));
+        Ok::<_, AdminError>(Update { changes, audit, result: () })
+    };
+    let ((), index) = records::update(&auth.parts().metadata, caller.caller().name(), plan).await?;
+    Ok((key, index))
 }
 
 fn is_visible(account: &ScopedRobot, caller: &Permissions) -> bool {

@@ -12,13 +12,14 @@ use trow_api_admin::types::trust_root::TrustRootInfo;
 use trow_api_admin::warnings::WarningSource;
 use trow_api_oci::records::Record as _;
 use trow_api_oci::trust_roots::StoredRoot;
-use trow_api_policy::image_policy::Policy;
+use trow_api_policy::declaration::ObjectName;
 use trow_api_policy::signature::sigstore::{BUILT_IN, BUILT_IN_AT};
 use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, clock};
 
-use super::TrustRoots;
+use super::{TrustRoots, named_in};
+use crate::apply::owner::Owner;
 
 const DAY: u64 = 24 * 3_600_000;
 /// The age in milliseconds from which a root is stale. Sigstore's logs rotate about every six months.
@@ -33,10 +34,7 @@ impl TrustRoots {
         if used.0 != view.policy_revision()?
             && let Some(row) = view.policy()?
         {
-            let policy = Policy::parse(&String::from_utf8_lossy(&row.document));
-            let identities = policy.iter().flat_map(Policy::identities);
-            *used =
-                (Some(row.revision), identities.map(|(_, identity)| identity.trust_root.clone()).collect());
+            *used = (Some(row.revision), named_in(&String::from_utf8_lossy(&row.document)));
         }
         Ok(used.1.clone())
     }
@@ -52,6 +50,7 @@ impl TrustRoots {
                 digest,
                 age_ms,
                 is_used: used.contains(name),
+                declared_by: None,
             };
             roots.insert(name.to_owned(), info);
         };
@@ -60,6 +59,10 @@ impl TrustRoots {
             let StoredRoot { json, is_imported, at, .. } = stored.value;
             add(name, if is_imported { "imported" } else { "refreshed" }, &json, at);
         })?;
+        for (name, root) in &mut roots {
+            root.declared_by =
+                Owner::of(view, &ObjectName::TrustRoot(name.clone()))?.map(|owner| owner.source);
+        }
         Ok(roots.into_values().collect())
     }
 

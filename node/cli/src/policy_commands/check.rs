@@ -9,7 +9,6 @@ use trow_api_admin::endpoint::Json;
 use trow_api_admin::types::policy::PolicyCheck;
 
 use super::file::PolicyFile;
-use super::revisions::format_with_context;
 use super::{PolicyCommands, print_warnings, rejection};
 use crate::client::block_on;
 use crate::common::Common;
@@ -21,7 +20,7 @@ impl PolicyCommands {
     pub(crate) fn dry_run(
         &self,
         path: &Path,
-        base: Option<u64>,
+        (base, is_override): (Option<u64>, bool),
         check: impl FnOnce(String) -> Call<Json<PolicyCheck>>,
         common: &Common,
     ) -> Result<(), Failure> {
@@ -50,7 +49,7 @@ impl PolicyCommands {
                 let printed = print_line(&if lines.is_empty() {
                     "no changes".to_owned()
                 } else {
-                    format_with_context(&before, &after)
+                    diff::unified(&before, &after).join("\n")
                 });
                 print_warnings(&warnings);
                 note(&format_args!("dry run: {} was not changed", self.name));
@@ -61,6 +60,9 @@ impl PolicyCommands {
             Some(base) => {
                 Err(Failure::Failed(format!("{} is at revision {revision}, not {base}", self.name))
                     .after(printed))
+            }
+            None if current.locked && !is_override => {
+                Err(Failure::Failed(self.locked_message()).after(printed))
             }
             None => self.finish(printed, current.stale),
         }

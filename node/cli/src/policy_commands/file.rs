@@ -3,6 +3,7 @@
 use std::io::Read as _;
 use std::path::Path;
 
+use trow_api_policy::declaration::shift_lines;
 use trow_api_policy::image_policy::{Invalid, LENGTH_MAX};
 
 use crate::failure::Failure;
@@ -51,16 +52,7 @@ impl PolicyFile {
 
     /// Converts each `line N` in a message about the stored text to the line in the file.
     pub(crate) fn renumber(&self, message: &str) -> String {
-        let mut parts = message.split("line ");
-        let start = parts.next().unwrap_or_default().to_owned();
-        parts.fold(start, |done, part| {
-            let (digits, rest) =
-                part.split_at(part.find(|c: char| !c.is_ascii_digit()).unwrap_or(part.len()));
-            match digits.parse::<u32>() {
-                Ok(line) if self.has_revision => format!("{done}line {}{rest}", u64::from(line) + 1),
-                _ => format!("{done}line {part}"),
-            }
-        })
+        shift_lines(message, self.has_revision.into())
     }
 }
 

@@ -15,9 +15,6 @@ use crate::failure::Failure;
 use crate::output::{Output, note, print_json, print_line};
 use crate::table::Table;
 
-/// The number of unchanged lines around a change between revisions. They show which group or rule changed.
-const CONTEXT: usize = 3;
-
 /// The arguments of `diff`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("what").required(true).multiple(true)))]
@@ -31,6 +28,9 @@ pub struct DiffArguments {
     /// Show the changes from this revision to FILE, to --revision, or to the current revision
     #[arg(long, value_name = "N", group = "what")]
     from: Option<u64>,
+    /// Exit with 1 if there are differences
+    #[arg(long)]
+    exit_code: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -62,7 +62,7 @@ impl PolicyCommands {
     /// Prints a diff. `read` validates a file and returns it as it would be stored.
     pub(crate) fn diff(
         &self,
-        DiffArguments { file, revision, from, common }: DiffArguments,
+        DiffArguments { file, revision, from, exit_code, common }: DiffArguments,
         read: impl FnOnce(&Path, &Common) -> Result<PolicyFile, Failure>,
     ) -> Result<(), Failure> {
         let file = file.map(|path| read(&path, &common)).transpose()?;
@@ -88,10 +88,13 @@ impl PolicyCommands {
             })),
             Output::Table if lines.is_empty() => Ok(()),
             Output::Table if file.is_some() => print_line(&lines.join("\n")),
-            Output::Table => print_line(&format_with_context(before, after)),
+            Output::Table => print_line(&diff::unified(before, after).join("\n")),
         };
         if common.output == Output::Table {
             print_warnings(&warnings);
+        }
+        if exit_code && !stale && !lines.is_empty() {
+            return Err(Failure::Failed("the policies differ".to_owned()).after(printed));
         }
         self.finish(printed, stale)
     }
@@ -105,10 +108,4 @@ impl PolicyCommands {
         };
         Ok(PolicyResponse { stale: history.stale, ..self.fetch(Some(before), common)? })
     }
-}
-
-/// Formats the changed lines with the lines around them.
-pub(super) fn format_with_context(before: &str, after: &str) -> String {
-    let format = |line: Option<_>| line.map_or("...".to_owned(), |(change, text)| format!("{change}{text}"));
-    diff::with_context(before, after, CONTEXT).into_iter().map(format).collect::<Vec<_>>().join("\n")
 }

@@ -89,6 +89,7 @@ impl Node {
         let (data_dir, newcomer) = (self.dir.clone(), self.newcomer());
         let overseer = None;
         let settings = BootstrapSettings {
+            initial_commands: Arc::new(|| Some(Vec::new())),
             data_dir,
             expect,
             guard: overseer,

@@ -21,7 +21,9 @@ pub(super) const EDITOR: Editor = Editor {
     template: "version: 1\n",
     scope: "The preview lists who would gain or lose permissions on the existing repositories.",
     preview: |visit, text| preview(visit, text).boxed(),
-    set: |revision, text| Call::yaml(SetAccessPolicy { revision: Some(revision), force: false }, text),
+    set: |revision, text| {
+        Call::yaml(SetAccessPolicy { revision: Some(revision), ..Default::default() }, text)
+    },
 };
 
 async fn preview(visit: &PageRequest, text: String) -> Result<Preview, ApiError> {

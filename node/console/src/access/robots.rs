@@ -19,7 +19,7 @@ fn expires_soon(robot: &RobotAccount) -> bool {
 pub(super) fn headline(robots: &[RobotAccount]) -> String {
     let count =
         |is_meant: fn(&RobotAccount) -> bool| robots.iter().filter(|robot| is_meant(robot)).count() as u64;
-    match (count(expires_soon), count(|robot| robot.expired)) {
+    match (count(expires_soon), count(|robot| robot.expired && !robot.disabled)) {
         (0, 0) => "An access policy is in effect.".to_owned(),
         (0, expired) => format!("{} expired.", counted(expired, "robot account has", "robot accounts have")),
         (soon, _) => {
@@ -42,7 +42,7 @@ pub(super) fn section(robots: &[RobotAccount]) -> Markup {
                 } }
                 tbody { @for robot in robots { (row(robot)) } }
             }
-            p.soft { "Renew a secret with " code { "trow robot rotate NAME" } "." }
+            p.soft { "Renew a secret with " code { "trow robot rotate NAME" } ", or at the source of a declared account." }
         }
     }
 }
@@ -54,7 +54,7 @@ fn row(robot: &RobotAccount) -> Markup {
     };
     html! {
         tr {
-            th.wrap scope="row" { span.name { (robot.name) } span.small { (groups) } }
+            th.wrap scope="row" { span.name { (robot.name) } span.small { (groups) } (source(robot)) }
             td.wide-only.wrap { (groups) }
             td { (expiry(robot)) }
             td.wide-only.wrap { @match &robot.secret_issued_to { Some(name) => bdi { (name) }, None => span.soft { "unknown" } } }
@@ -63,10 +63,21 @@ fn row(robot: &RobotAccount) -> Markup {
     }
 }
 
+fn source(robot: &RobotAccount) -> Markup {
+    html! {
+        @if robot.locked {
+            div.soft { "declared in the chart's values, under " code { "robots" } }
+        } @else if let Some(source) = &robot.source {
+            div.soft { "declared by the source " code { (source) } }
+        }
+    }
+}
+
 /// Renders the expiry of an account's secrets.
 pub(crate) fn expiry(robot: &RobotAccount) -> Markup {
     html! {
         @match robot.expires_at.as_deref().map(markup::time_of) {
+            None if robot.disabled => (markup::state(State::Bad, html! { "disabled" })),
             None => "never",
             Some(at) if robot.expired => (markup::state(State::Bad, html! { "expired " (at) })),
             Some(at) if expires_soon(robot) => (markup::state(State::Warn, html! { "soon, " (at) })),

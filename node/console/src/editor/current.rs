@@ -21,7 +21,7 @@ pub(crate) fn current(
             (text::warnings(&policy.warnings))
             (text::numbered(document, is_hit))
         }
-        (text::edit_button(visit, editor.path, policy))
+        (text::edit_button(visit, editor, policy))
     }
 }
 

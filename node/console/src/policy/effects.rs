@@ -21,7 +21,7 @@ pub(super) const EDITOR: Editor = Editor {
     template: "version: 1\nmode: warn\ndefault: deny\nallow:\n  - image: registry.k8s.io/**\n",
     scope: "The preview evaluates the images that the admission webhook reviewed in the last 7 days.",
     preview: |visit, text| preview(visit, text).boxed(),
-    set: |revision, text| Call::yaml(SetImagePolicy { revision: Some(revision) }, text),
+    set: |revision, text| Call::yaml(SetImagePolicy { revision: Some(revision), is_override: false }, text),
 };
 
 /// The maximum number of rows per table.

@@ -7,6 +7,7 @@ use trow_api_admin::diff;
 use trow_api_admin::types::policy::{ExplainResponse, PolicyResponse};
 
 use crate::PageRequest;
+use crate::editor::Editor;
 use crate::markup::{self, State};
 
 /// The number of context lines around a change.
@@ -35,7 +36,7 @@ pub(super) fn section(
             (warnings(&policy.warnings))
             (numbered(text, &|number| hits.iter().any(|(first, last)| (*first..=*last).contains(&number))))
         }
-        (edit_button(visit, super::effects::EDITOR.path, policy))
+        (edit_button(visit, &super::effects::EDITOR, policy))
     }
 }
 
@@ -51,13 +52,25 @@ pub(crate) fn numbered(text: &str, is_hit: &dyn Fn(u64) -> bool) -> Markup {
     }
 }
 
-/// Renders the link to the editor at `path`.
-pub(crate) fn edit_button(visit: &PageRequest, path: &str, policy: &PolicyResponse) -> Markup {
+/// Renders the link to the editor, and says where a declared policy is changed.
+pub(crate) fn edit_button(visit: &PageRequest, editor: &Editor, policy: &PolicyResponse) -> Markup {
     html! {
+        (declared_note(editor, policy))
         @if visit.is_logged_in() {
-            p.acts { a.button href=(visit.link(path, &[])) {
-                @if policy.revision.is_some() { "Edit policy" } @else { "Create policy" }
+            p.acts { a.button href=(visit.link(editor.path, &[])) {
+                @if policy.locked { "Preview a change" } @else if policy.revision.is_some() { "Edit policy" } @else { "Create policy" }
             } }
+        }
+    }
+}
+
+/// Says where a policy is declared. It is empty for any other policy.
+pub(crate) fn declared_note(editor: &Editor, policy: &PolicyResponse) -> Markup {
+    html! {
+        @if policy.locked {
+            p #declared { "This policy is read-only here. Change " code { "policies." (editor.kind.name) } " in the chart's values." }
+        } @else if let Some(source) = &policy.source {
+            p #declared { "The source " code { (source) } " declares this policy. Its next " code { "trow apply" } " undoes any change made here." }
         }
     }
 }

@@ -11,7 +11,7 @@ use trow_api_policy::access::ROBOT_PREFIX;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::clock;
 
-/// Collects secret expiry times at each scrape. Omits secrets that never expire.
+/// Collects secret expiry times at each scrape. Omits secrets that never expire or are disabled.
 pub struct RobotMetrics(pub Metadata);
 
 impl std::fmt::Debug for RobotMetrics {
@@ -30,7 +30,9 @@ impl Collector for RobotMetrics {
             MetricType::Gauge,
         )?;
         for (name, row) in self.0.local().robots().unwrap_or_default() {
-            let Some(end) = row.robot.secret.expires_at else { continue };
+            let Some(end) = row.robot.secret.expires_at.filter(|_| !row.robot.secret.is_disabled()) else {
+                continue;
+            };
             let labels = [("robot", format!("{ROBOT_PREFIX}{name}"))];
             ConstGauge::new((end / 1000) as i64).encode(family.encode_family(&labels)?)?;
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use trow_admin::Admin;
+use trow_admin::apply::{Applier, DeclarationHealth};
 use trow_admin::audit::AuditQueries;
 use trow_admin::backup::Backups;
 use trow_admin::browse::{Browse, Repositories};
@@ -19,13 +20,13 @@ use trow_admin::survey::Members;
 use trow_admin::usage::Usage;
 use trow_admin::warm::Warming;
 use trow_api_admin::warnings::{MemberWarnings, WarningSource};
-use trow_api_oci::Settings;
+use trow_api_oci::{Auth, Settings};
 use trow_api_spec::repository_resolver::RepositoryResolver;
 use trow_auth::sso::Sso;
 use trow_blobs::removal::peers::ClusterFiles;
 use trow_blobs::scrub::peers::ClusterScrub;
 use trow_cache::warm::{AllNodes, Warmer};
-use trow_kubernetes::Kubernetes;
+use trow_kubernetes::{DeclarationObjects, Kubernetes};
 
 use super::cluster::Cluster;
 use super::content::{Content, with_imports};
@@ -33,9 +34,30 @@ use super::kubernetes;
 use super::members::ClusterMembers;
 use crate::webhook_tls::Trust;
 
+/// Returns the component that applies declarations, which the admin API and the leader share.
+pub(super) fn applier(
+    settings: &Settings,
+    auth: &Auth,
+    content: &Content,
+    kubernetes: Option<&Kubernetes>,
+) -> Arc<Applier> {
+    Arc::new(Applier {
+        auth: auth.clone(),
+        prefixes: settings.prefixes.clone(),
+        image_policy: Arc::new(ImagePolicy {
+            explainer: content.explainer.clone(),
+            source: kubernetes::policy_origin(kubernetes),
+            releases: Some(content.release_jobs.clone()),
+            stats: content.stats.clone(),
+        }),
+        images: Images::new(auth.parts().metadata.clone(), content.gc, content.gc_metrics.clone()),
+        replication: content.replication.clone(),
+    })
+}
+
 pub(super) fn state(
     settings: &Settings,
-    (sso, audit): (Sso, AuditQueries),
+    (sso, audit, applier): (Sso, AuditQueries, Arc<Applier>),
     cluster: &Cluster,
     content: &Content,
     trust: Trust,
@@ -43,7 +65,7 @@ pub(super) fn state(
 ) -> Admin {
     let metadata = &cluster.metadata;
     let members: Arc<dyn Members> = Arc::new(ClusterMembers::new(cluster, content));
-    let images = Images::new(metadata.clone(), content.gc, content.gc_metrics.clone());
+    let images = applier.images.clone();
     let browse = Browse::new(metadata.clone(), content.gc.deletion_enabled);
     let warning_sources: Vec<Arc<dyn WarningSource>> = vec![
         Arc::new(MemberWarnings),
@@ -53,6 +75,7 @@ pub(super) fn state(
         Arc::new(content.cooldowns.clone()),
         Arc::new(content.replication.clone()),
         Arc::new(ReplacedPolicyWarnings),
+        Arc::new(DeclarationHealth(metadata.clone())),
         Arc::new(PolicyWarnings::new(content.explainer.clone())),
     ];
     Admin {
@@ -60,12 +83,8 @@ pub(super) fn state(
         members: members.clone(),
         blobs: Arc::new(content.blobs.clone()),
         webhook_ca: Arc::new(trust),
-        image_policy: Arc::new(ImagePolicy {
-            explainer: content.explainer.clone(),
-            source: kubernetes::policy_origin(kubernetes),
-            releases: Some(content.release_jobs.clone()),
-            stats: content.stats.clone(),
-        }),
+        image_policy: applier.image_policy.clone(),
+        applier,
         retention: Arc::new(images.clone()),
         access: Arc::new(settings.prefixes.clone()),
         audit: Arc::new(audit.clone()),
@@ -116,6 +135,7 @@ pub(super) fn state(
             restore: Restore {
                 replacer: content.survivors.replacer.clone(),
                 policy_source: kubernetes::policy_origin(kubernetes),
+                declaration: kubernetes.cloned().map(DeclarationObjects),
                 allow_bootstrap: kubernetes::allow_bootstrap(kubernetes),
             },
             survivors: content.survivors.clone(),

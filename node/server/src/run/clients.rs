@@ -8,6 +8,7 @@ use axum::Router;
 use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use trow_admin::apply::Applier;
 use trow_admin::audit::AuditQueries;
 use trow_api_oci::upstreams::Upstreams;
 use trow_api_oci::{Api, Auth};
@@ -33,7 +34,7 @@ pub(super) const BACKLOG: u32 = 1024;
 /// Builds the router for clients and administrators.
 pub(super) fn router(
     settings: trow_api_oci::Settings,
-    (auth, sso, audit): (Auth, Sso, AuditQueries),
+    (auth, sso, audit, applier): (Auth, Sso, AuditQueries, Arc<Applier>),
     cluster: &Cluster,
     content: &Content,
     (metrics, readiness): (ApiMetrics, Readiness),
@@ -42,7 +43,7 @@ pub(super) fn router(
 ) -> Router {
     let upstreams: Arc<dyn Upstreams> = Arc::new(content.cache.for_clients());
     let registries = content.registries.clone();
-    let admin = admin::state(&settings, (sso.clone(), audit), cluster, content, trust, kubernetes);
+    let admin = admin::state(&settings, (sso.clone(), audit, applier), cluster, content, trust, kubernetes);
     let admin = trow_admin::router(auth.clone(), &admin);
     let node = Node {
         me: cluster.peers.me().clone(),

@@ -9,7 +9,7 @@ use trow_audit::Audit;
 use trow_cluster::bootstrap::{self, BootstrapError, BootstrapGuard, BootstrapSettings, JoinMarker};
 use trow_cluster::peers::{self, PeerSettings, Peers, discovery};
 use trow_cluster::problems::Problems;
-use trow_kubernetes::{Kubernetes, SecretGuard};
+use trow_kubernetes::{DeclarationObjects, Kubernetes, SecretGuard};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{ClusterId, Member, Planted};
 
@@ -116,7 +116,9 @@ impl Cluster {
         kubernetes: Option<&Kubernetes>,
         planted: Planted,
     ) -> JoinHandle<Result<ClusterId, BootstrapError>> {
+        let declaration = kubernetes.cloned().map(DeclarationObjects);
         let bootstrap = BootstrapSettings {
+            initial_commands: Arc::new(move || trow_admin::apply::initial_commands(declaration.as_ref())),
             data_dir: disk.data.path().to_owned(),
             expect: settings::bootstrap_expect(config),
             guard: kubernetes

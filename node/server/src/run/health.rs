@@ -9,6 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
+use trow_admin::apply::DeclarationHealth;
 use trow_api_admission::AdmissionMetrics;
 use trow_api_oci::{HttpMetrics, ManifestCache};
 use trow_cluster::problems::Problems;
@@ -88,6 +89,7 @@ impl Health {
             problems: cluster.problems.clone(),
         }));
         registry.register_collector(Box::new(metrics::robots::RobotMetrics(cluster.metadata.clone())));
+        registry.register_collector(Box::new(DeclarationHealth(cluster.metadata.clone())));
         cluster.metadata.register(&mut registry);
         upkeep.repair.metrics().register(&mut registry);
         content.cache.register(&mut registry);

@@ -134,6 +134,7 @@ fn auth(config: &Config, problems: &Problems, closing: &CancellationToken) -> an
         realm: config.auth.realm.as_ref().map(ToString::to_string),
         trusted_proxies: config.server.trusted_proxies.clone(),
         tls: config.server.tls.is_some(),
+        scan_worker: None,
     })
 }
 

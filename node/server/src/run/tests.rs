@@ -1,5 +1,6 @@
 //! Real nodes in one process, as the Pods of a StatefulSet, with a small Kubernetes API on loopback.
 
+mod declaration;
 mod image_policy;
 mod keep_quorum;
 mod other_keys;

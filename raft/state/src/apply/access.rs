@@ -6,6 +6,7 @@ use trow_raft_types::limits::{EVENT_SINKS_MAX, EVENTS_ASIDE_MAX};
 use trow_raft_types::{Rejection, Robot};
 
 use super::{Context, Effect};
+use crate::journal::{Change, RobotAction};
 use crate::key::{self, Table, meta};
 use crate::limits::ROBOTS_MAX;
 use crate::row::RobotRow;
@@ -20,7 +21,8 @@ pub(super) fn put_robot(
     base: u64,
     robot: &Robot,
 ) -> Effect {
-    let current = writer.row::<RobotRow>(Table::Robot, name.as_bytes())?.map_or(0, |row| row.revision);
+    let old = writer.row::<RobotRow>(Table::Robot, name.as_bytes())?;
+    let current = old.as_ref().map_or(0, |row| row.revision);
     if current != base {
         return Ok(Err(Rejection::RevisionDiffers { current }));
     }
@@ -32,6 +34,13 @@ pub(super) fn put_robot(
         writer.set_number(Table::Meta, meta::ROBOTS, count + 1)?;
     }
     writer.put_row(Table::Robot, name.as_bytes(), &RobotRow { revision: cx.index, robot: robot.clone() })?;
+    let action = match old.map(|row| row.robot.secret) {
+        None => RobotAction::Created,
+        Some(old) if old.hash != robot.secret.hash => RobotAction::Rotated,
+        Some(old) if robot.secret.is_disabled() && !old.is_disabled() => RobotAction::Disabled,
+        Some(_) => RobotAction::Updated,
+    };
+    writer.entry_changes.other(Change::Robot(name.to_owned(), action, Some(robot.groups.clone())));
     Ok(Ok(cx.index))
 }
 

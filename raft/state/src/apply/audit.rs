@@ -90,10 +90,8 @@ fn audited(command: &Command) -> Audited {
         Command::SetRetention { .. } => Audited::As(Change::Document(PolicyKind::Retention)),
         Command::SetReplication { .. } => Audited::As(Change::Document(PolicyKind::Replication)),
         Command::LogOut => Audited::As(Change::LoggedOut),
-        Command::PutRobot { name, base, robot } => {
-            let action = if *base == 0 { RobotAction::Created } else { RobotAction::Rotated };
-            Audited::As(Change::Robot(name.clone(), action, Some(robot.groups.clone())))
-        }
+        // `put_robot` records it, because the action depends on the previous secret.
+        Command::PutRobot { .. } => Audited::No,
         Command::RemoveRobot { name } => Audited::As(Change::Robot(name.clone(), RobotAction::Deleted, None)),
         Command::RecordAction { subject, action } => {
             Audited::As(Change::Action(subject.clone(), action.clone()))

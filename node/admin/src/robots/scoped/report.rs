@@ -10,6 +10,7 @@ use trow_api_oci::auth::scoped_robot::ScopedRobot;
 use trow_api_oci::records::Record as _;
 use trow_api_policy::access::{AccessRules, Permissions, ROBOT_PREFIX, ScopedRobotCaller};
 use trow_raft_state::{StateError, View};
+use trow_raft_types::RobotSecret;
 use trow_raft_types::clock::now;
 
 use super::{is_visible, manages_all};
@@ -44,10 +45,14 @@ pub(super) fn describe(
         (!manages_all(account, recipient)).then_some("no longer manages its repositories")
     };
     let rotation_reason = rotation_reason((view, auth, rules), secrets, lost_permission)?;
+    let disabled = account.secret.expires_at == RobotSecret::DISABLED;
     Ok(RobotAccount {
+        disabled,
+        source: None,
+        locked: false,
         name: format!("{ROBOT_PREFIX}{key}"),
         groups: Vec::new(),
-        expires_at: rfc3339(account.secret.expires_at),
+        expires_at: rfc3339(account.secret.expires_at).filter(|_| !disabled),
         expired: account.secret.expires_at <= now,
         previous_until: account
             .previous

@@ -1,0 +1,1173 @@
+---
+# Source: trow/templates/disruption-budget.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: trow
+  namespace: trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+spec:
+  # The leader sets `maxUnavailable` to 0 while blobs are under-replicated, otherwise to 1. Until it is set, ready Pods cannot be evicted.
+  # An unready Pod must not block a drain.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: trow
+      app.kubernetes.io/instance: trow
+      app.kubernetes.io/component: node
+---
+# Source: trow/templates/rights.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: trow
+  namespace: trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+---
+# Source: trow/templates/configmap.yaml
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: trow
+  namespace: trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+data:
+  # Read only by Pods of earlier charts that restart during the upgrade. Other Pods use their trow.io/settings annotation.
+  trow.toml: |
+    [auth]
+      anonymous_pull = true
+      htpasswd = "/config/htpasswd"
+
+    [cache]
+      high = "75%"
+      low = "65%"
+
+    [cluster]
+      join = ["trow-peers:5001"]
+      level_delay = "24h"
+      peer_listen = "0.0.0.0:5001"
+
+    [kubernetes]
+      set = "trow"
+      webhooks = "/config/webhooks.yaml"
+
+    [ops]
+      listen = "0.0.0.0:5002"
+
+    [remote]
+      [remote.old]
+        endpoint = "https://old.example.com"
+
+    [retention]
+      running = true
+
+    [server]
+      hostnames = ["trow.internal"]
+      listen = "0.0.0.0:5000"
+      stop_within = "10m"
+
+    [webhook]
+      listen = "0.0.0.0:10250"
+      service = "trow-webhook.trow"
+  # An empty user list. Pushing requires the admin token or a permission in the access policy.
+  htpasswd: ""
+  # Kubelet configuration. It matches only Trow's hostnames, so that no other registry receives Pod tokens.
+  credential-provider.yaml: |
+    apiVersion: kubelet.config.k8s.io/v1
+    kind: CredentialProviderConfig
+    providers:
+      - name: trow
+        apiVersion: credentialprovider.kubelet.k8s.io/v1
+        args: [credential-provider]
+        matchImages: ["trow.internal"]
+        defaultCacheDuration: 0s
+        tokenAttributes:
+          serviceAccountTokenAudience: "trow"
+          cacheType: Token
+          requireServiceAccount: true
+  # Always present: during an upgrade that disables the webhook, old Pods need this file to restart.
+  webhooks.yaml: |
+    validating:
+      - name: pods.trow.io
+        admissionReviewVersions: [v1]
+        matchPolicy: Equivalent
+        timeoutSeconds: 10
+        clientConfig:
+          service:
+            name: trow-webhook
+            namespace: trow
+            path: /validate-image
+            port: 443
+        namespaceSelector:
+          matchExpressions:
+            # Trow's own Pods must be able to start while the webhook is down.
+            - key: kubernetes.io/metadata.name
+              operator: NotIn
+              values: ["trow","kube-system"]
+        # A real review may record that an image is signed.
+        sideEffects: NoneOnDryRun
+        failurePolicy: Fail
+        matchConditions:
+          - name: images-may-have-changed
+            expression: >-
+              request.operation == 'CREATE'
+              || (has(request.subResource) && request.subResource != '')
+              || object.spec.containers.map(c, c.image) != oldObject.spec.containers.map(c, c.image)
+              || (has(object.spec.initContainers) && object.spec.initContainers.map(c, c.image) != oldObject.spec.initContainers.map(c, c.image))
+        rules:
+          - apiGroups: [""]
+            apiVersions: ["*"]
+            operations: [CREATE, UPDATE]
+            resources: [pods]
+            scope: Namespaced
+          - apiGroups: [""]
+            apiVersions: ["*"]
+            operations: [UPDATE]
+            resources: [pods/ephemeralcontainers]
+            scope: Namespaced
+      # Provides early feedback on workloads. Their Pods are validated too, but only warned about for `vulnerabilities`.
+      - name: templates.trow.io
+        admissionReviewVersions: [v1]
+        matchPolicy: Equivalent
+        timeoutSeconds: 10
+        clientConfig:
+          service:
+            name: trow-webhook
+            namespace: trow
+            path: /validate-image
+            port: 443
+        namespaceSelector:
+          matchExpressions:
+            # Trow's own Pods must be able to start while the webhook is down.
+            - key: kubernetes.io/metadata.name
+              operator: NotIn
+              values: ["trow","kube-system"]
+        sideEffects: NoneOnDryRun
+        failurePolicy: Ignore
+        matchConditions:
+          - name: images-may-have-changed
+            expression: >-
+              request.operation == 'CREATE'
+              || (has(object.spec.template) && object.spec.template != oldObject.spec.template)
+              || (has(object.spec.jobTemplate) && object.spec.jobTemplate != oldObject.spec.jobTemplate)
+        rules:
+          - apiGroups: [""]
+            apiVersions: ["*"]
+            operations: [CREATE, UPDATE]
+            resources: [replicationcontrollers]
+            scope: Namespaced
+          - apiGroups: [apps]
+            apiVersions: ["*"]
+            operations: [CREATE, UPDATE]
+            resources: [deployments, statefulsets, daemonsets, replicasets]
+            scope: Namespaced
+          - apiGroups: [batch]
+            apiVersions: ["*"]
+            operations: [CREATE, UPDATE]
+            resources: [jobs, cronjobs]
+            scope: Namespaced
+    mutating: []
+---
+# Source: trow/templates/policies.yaml
+# The leader watches this ConfigMap and applies it, so whoever can write it is an administrator of Trow.
+# It exists even if nothing is declared, because a missing ConfigMap would not delete the last robot account.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: trow-policies
+  namespace: trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+data:
+  declaration.yaml: |
+    version: 1
+    policies:
+      access:
+        groups:
+          builders:
+          - claims:
+              repository_id: "1234567890"
+            issuer: github
+        issuers:
+          github:
+            audience: trow
+            url: https://token.actions.githubusercontent.com
+        rules:
+        - can:
+          - pull
+          repos:
+          - f/**
+          who:
+          - anyone
+        - can:
+          - push
+          repos:
+          - team-a/**
+          who:
+          - group:builders
+        - can:
+          - pull
+          repos:
+          - '**'
+          who:
+          - robot+deploy
+        version: 1
+      confirm:
+        adopt:
+        - robot/ci
+      holdReplication: true
+      image: |
+        # A string keeps its comments.
+        version: 1
+        mode: warn
+
+        allow:
+          - image: trow.internal/**
+      pins:
+      - docker.io/library/nginx:1.29
+      replication:
+        rules:
+          base:
+            from: old
+            mode: copy
+            repos:
+            - base/**
+        version: 1
+      retention:
+        delete:
+        - repos:
+          - team-a/**
+          tags:
+          - pr-*
+          unless:
+            newest: 1000000
+        keep:
+        - tags:
+          - "1.0"
+          - "on"
+          - "007"
+          - "2027-12-31"
+        version: 1
+      trustRoots: []
+    robots:
+    - existingSecret: trow-robots
+      expires: "2099-12-31"
+      groups:
+      - builders
+      name: ci
+      overlap: 1h
+      secretKey: ci
+    - existingSecret: trow-robots
+      expires: never
+      name: deploy
+      secretKey: deploy
+---
+# Source: trow/templates/access.yaml
+# Trow derives access rules from RBAC. It reads these objects only if the access policy trusts service account tokens.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: trow.trow.roles
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+rules:
+  - apiGroups: [rbac.authorization.k8s.io]
+    resources: [roles, clusterroles, rolebindings, clusterrolebindings]
+    verbs: [list, watch]
+---
+# Source: trow/templates/access.yaml
+# Not bound by default, and not aggregated to `edit` or `admin`, which many service accounts have.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: trow.trow.pull
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+rules:
+  - apiGroups: [trow.io]
+    resources: [repositories]
+    verbs: [pull]
+---
+# Source: trow/templates/access.yaml
+# Not bound by default, and not aggregated to `edit` or `admin`, which many service accounts have.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: trow.trow.push
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+rules:
+  - apiGroups: [trow.io]
+    resources: [repositories]
+    verbs: [push]
+---
+# Source: trow/templates/access.yaml
+# Lets kubelets request service account tokens with this audience for their Pods.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: trow.trow.audience
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+rules:
+  - apiGroups: [""]
+    resources: ["trow"]
+    verbs: [request-serviceaccounts-token-audience]
+---
+# Source: trow/templates/rights.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: trow.trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+rules:
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [validatingwebhookconfigurations, mutatingwebhookconfigurations]
+    resourceNames: [trow.trow]
+    verbs: [get, patch]
+  # Needed for namespace selectors in the policy, and to detect the deletion of Trow's namespace.
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [get, list, watch]
+---
+# Source: trow/templates/rights.yaml
+# Lets Trow find the images in use and protect them from deletion.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: trow.trow.running
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+rules:
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list, watch]
+  # The platforms for which `trow cache check` requires each image.
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [list, watch]
+  - apiGroups: [apps]
+    resources: [replicasets, controllerrevisions]
+    verbs: [list, watch]
+  - apiGroups: [batch]
+    resources: [jobs, cronjobs]
+    verbs: [list, watch]
+---
+# Source: trow/templates/access.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: trow.trow.roles
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: trow.trow.roles
+subjects:
+  - kind: ServiceAccount
+    name: trow
+    namespace: trow
+---
+# Source: trow/templates/access.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: trow.trow.audience
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: trow.trow.audience
+subjects:
+  - apiGroup: rbac.authorization.k8s.io
+    kind: Group
+    name: system:nodes
+---
+# Source: trow/templates/rights.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: trow.trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: trow.trow
+subjects:
+  - kind: ServiceAccount
+    name: trow
+    namespace: trow
+---
+# Source: trow/templates/rights.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: trow.trow.running
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: trow.trow.running
+subjects:
+  - kind: ServiceAccount
+    name: trow
+    namespace: trow
+---
+# Source: trow/templates/rights.yaml
+# With resourceNames, `list` and `watch` require a field selector for that name.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: trow
+  namespace: trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+rules:
+  # Distinguishes a restart from a scale-down.
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    resourceNames: [trow]
+    verbs: [get]
+  # The cluster's keys. RBAC cannot restrict `create` by name.
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [trow-cluster]
+    verbs: [get, update]
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [create]
+  # Blocks evictions while blobs are under-replicated.
+  - apiGroups: [policy]
+    resources: [poddisruptionbudgets]
+    resourceNames: [trow]
+    verbs: [get, patch]
+  # Tells a Pod that is cut off from its peers that they have a quorum.
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [trow-quorum]
+    verbs: [get, patch]
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [create]
+  # The image policy and its status.
+  - apiGroups: [trow.io]
+    resources: [imagepolicies]
+    resourceNames: [trow]
+    verbs: [get, list, watch]
+  - apiGroups: [trow.io]
+    resources: [imagepolicies/status]
+    resourceNames: [trow]
+    verbs: [patch]
+  # The declared policies and robot accounts.
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [trow-policies]
+    verbs: [get, list, watch]
+  # The secrets of the declared robot accounts.
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: ["trow-robots"]
+    verbs: [get]
+  - apiGroups: [events.k8s.io]
+    resources: [events]
+    verbs: [create]
+---
+# Source: trow/templates/rights.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: trow
+  namespace: trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: trow
+subjects:
+  - kind: ServiceAccount
+    name: trow
+    namespace: trow
+---
+# Source: trow/templates/services.yaml
+# For clients.
+apiVersion: v1
+kind: Service
+metadata:
+  name: trow
+  namespace: trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+spec:
+  type: ClusterIP
+  trafficDistribution: PreferSameZone
+  selector:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/component: node
+  ports:
+    - name: http
+      port: 5000
+      targetPort: clients
+---
+# Source: trow/templates/services.yaml
+# For peer traffic. Pods need DNS records while they join or shut down.
+apiVersion: v1
+kind: Service
+metadata:
+  name: trow-peers
+  namespace: trow
+  labels:
+    app.kubernetes.io/component: node
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/component: node
+  ports:
+    - name: peers
+      port: 5001
+      targetPort: peers
+    - name: metrics
+      port: 5002
+      targetPort: metrics
+---
+# Source: trow/templates/services.yaml
+# For the API server. A separate Service, so that exposing the registry does not expose the webhook.
+apiVersion: v1
+kind: Service
+metadata:
+  name: trow-webhook
+  namespace: trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+spec:
+  selector:
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/component: node
+  ports:
+    - name: https
+      port: 443
+      targetPort: webhook
+---
+# Source: trow/templates/statefulset.yaml
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: trow
+  namespace: trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+  annotations:
+    trow.io/declared: access,image,retention,replication,pins,robots
+spec:
+  replicas: 3
+  serviceName: trow-peers
+  # OrderedReady would deadlock, because the first Pod cannot form a quorum alone.
+  podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+  minReadySeconds: 10
+  persistentVolumeClaimRetentionPolicy:
+    whenDeleted: Retain
+    whenScaled: Retain
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: trow
+      app.kubernetes.io/instance: trow
+      app.kubernetes.io/component: node
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/component: node
+        app.kubernetes.io/instance: trow
+        app.kubernetes.io/name: trow
+      annotations:
+        trow.io/settings: |
+          [auth]
+            anonymous_pull = true
+            htpasswd = "/config/htpasswd"
+          [cache]
+            high = "75%"
+            low = "65%"
+          [cluster]
+            join = ["trow-peers:5001"]
+            level_delay = "24h"
+            peer_listen = "0.0.0.0:5001"
+          [kubernetes]
+            set = "trow"
+            webhooks = "/config/webhooks.yaml"
+          [ops]
+            listen = "0.0.0.0:5002"
+          [remote]
+            [remote.old]
+              endpoint = "https://old.example.com"
+          [retention]
+            running = true
+          [server]
+            hostnames = ["trow.internal"]
+            listen = "0.0.0.0:5000"
+            stop_within = "10m"
+          [webhook]
+            listen = "0.0.0.0:10250"
+            service = "trow-webhook.trow"
+    spec:
+      serviceAccountName: trow
+      automountServiceAccountToken: true
+      # A Service named trow would give Pods TROW_PORT and others, which look like settings.
+      enableServiceLinks: false
+      # Allows a node to hand over its blobs during a scale-down, or to wait while the quorum depends on it.
+      terminationGracePeriodSeconds: 600
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          # DoNotSchedule could keep a Pod away from the Kubernetes node that has its local volume.
+          whenUnsatisfiable: ScheduleAnyway
+          nodeTaintsPolicy: Honor
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: trow
+              app.kubernetes.io/instance: trow
+              app.kubernetes.io/component: node
+      containers:
+        - name: trow
+          image: docker.io/library/trow:1.0.0
+          imagePullPolicy: IfNotPresent
+          args: [serve]
+          env:
+            - name: POD_GRACE_PERIOD_SECONDS
+              value: "600"
+            - name: TROW_CONFIG
+              value: /trow-settings/trow.toml
+            - name: TROW_DATA_DIR
+              value: /data
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: TROW_CLUSTER_NAME
+              value: $(POD_NAME)
+            # A short name works with any cluster domain.
+            - name: TROW_CLUSTER_PEER_ADVERTISE
+              value: $(POD_NAME).trow-peers:5001
+            - name: TROW_CLUSTER_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
+          ports:
+            - name: clients
+              containerPort: 5000
+            - name: peers
+              containerPort: 5001
+            - name: metrics
+              containerPort: 5002
+            - name: webhook
+              containerPort: 10250
+          # Checks only the process, because restarts do not restore a lost quorum.
+          livenessProbe:
+            httpGet:
+              path: /healthz
+              port: metrics
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+            # A hung process does not react to SIGTERM.
+            terminationGracePeriodSeconds: 60
+          readinessProbe:
+            httpGet:
+              path: /readyz
+              port: metrics
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 2
+          lifecycle:
+            preStop:
+              # Keep serving until the endpoint's removal has reached every Kubernetes node.
+              sleep:
+                seconds: 10
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+          resources:
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 100m
+              memory: 256Mi
+          volumeMounts:
+            - name: data
+              mountPath: /data
+            - name: trow-settings
+              mountPath: /trow-settings
+              readOnly: true
+            # Mount the whole directory, because subPath mounts are never updated.
+            - name: config
+              mountPath: /config
+              readOnly: true
+      volumes:
+        - name: config
+          configMap:
+            name: trow
+        - name: trow-settings
+          downwardAPI:
+            items:
+              - path: trow.toml
+                fieldRef:
+                  fieldPath: metadata.annotations['trow.io/settings']
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+        labels:
+          app.kubernetes.io/component: node
+          app.kubernetes.io/instance: trow
+          app.kubernetes.io/name: trow
+      spec:
+        accessModes: ["ReadWriteOnce"]
+        resources:
+          requests:
+            storage: 20Gi
+---
+# Source: trow/templates/webhook.yaml
+# Initially empty, so that a failed installation blocks no Pods. The leader adds `webhooks` while a policy is in force.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingWebhookConfiguration
+metadata:
+  name: trow.trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+---
+# Source: trow/templates/tests/healthy.yaml
+# `helm test`: every node is up and has caught up.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: trow-test
+  namespace: trow
+  labels:
+    app.kubernetes.io/component: test
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+  annotations:
+    helm.sh/hook: test
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  restartPolicy: Never
+  automountServiceAccountToken: false
+  enableServiceLinks: false
+  securityContext:
+    fsGroup: 65532
+    fsGroupChangePolicy: OnRootMismatch
+    runAsGroup: 65532
+    runAsNonRoot: true
+    runAsUser: 65532
+    seccompProfile:
+      type: RuntimeDefault
+  containers:
+    - name: wait
+      image: docker.io/library/trow:1.0.0
+      imagePullPolicy: IfNotPresent
+      args: [cluster, wait, --for, healthy, --timeout, 2m]
+      env:
+        - name: TROW_SERVER
+          value: http://trow.trow.svc:5000
+        - name: TROW_TOKEN_FILE
+          value: /cluster/admin.token
+      securityContext:
+        allowPrivilegeEscalation: false
+        capabilities:
+          drop:
+          - ALL
+        readOnlyRootFilesystem: true
+      resources:
+        requests: { cpu: 10m, memory: 32Mi }
+        limits: { cpu: 500m, memory: 128Mi }
+      volumeMounts:
+        - name: cluster
+          mountPath: /cluster
+          readOnly: true
+  volumes:
+    - name: cluster
+      secret:
+        secretName: trow-cluster
+        items:
+          - key: admin.token
+            path: admin.token
+---
+# Source: trow/templates/config-check.yaml
+# Validates the new configuration with the new image before an upgrade changes anything.
+# Argo CD also runs it before the first install, so it must not depend on other objects of the release.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: trow-config-check
+  namespace: trow
+  labels:
+    app.kubernetes.io/component: config-check
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+  annotations:
+    helm.sh/hook: pre-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: 0
+  activeDeadlineSeconds: 120
+  # Uninstalling does not delete a failed hook.
+  ttlSecondsAfterFinished: 86400
+  template:
+    metadata:
+      # The selectors and anti-affinity rules of the nodes must not match this Pod.
+      # Sidecar injection is disabled, because a service mesh sidecar would keep the Job from completing.
+      labels:
+        app.kubernetes.io/component: config-check
+        app.kubernetes.io/name: trow-config-check
+        sidecar.istio.io/inject: "false"
+      # trow.io/htpasswd and trow.io/webhooks.yaml are placeholders for the files of the ConfigMap.
+      annotations:
+        linkerd.io/inject: disabled
+        trow.io/declaration: |
+          version: 1
+          policies:
+            access:
+              groups:
+                builders:
+                - claims:
+                    repository_id: "1234567890"
+                  issuer: github
+              issuers:
+                github:
+                  audience: trow
+                  url: https://token.actions.githubusercontent.com
+              rules:
+              - can:
+                - pull
+                repos:
+                - f/**
+                who:
+                - anyone
+              - can:
+                - push
+                repos:
+                - team-a/**
+                who:
+                - group:builders
+              - can:
+                - pull
+                repos:
+                - '**'
+                who:
+                - robot+deploy
+              version: 1
+            confirm:
+              adopt:
+              - robot/ci
+            holdReplication: true
+            image: |
+              # A string keeps its comments.
+              version: 1
+              mode: warn
+
+              allow:
+                - image: trow.internal/**
+            pins:
+            - docker.io/library/nginx:1.29
+            replication:
+              rules:
+                base:
+                  from: old
+                  mode: copy
+                  repos:
+                  - base/**
+              version: 1
+            retention:
+              delete:
+              - repos:
+                - team-a/**
+                tags:
+                - pr-*
+                unless:
+                  newest: 1000000
+              keep:
+              - tags:
+                - "1.0"
+                - "on"
+                - "007"
+                - "2027-12-31"
+              version: 1
+            trustRoots: []
+          robots:
+          - existingSecret: trow-robots
+            expires: "2099-12-31"
+            groups:
+            - builders
+            name: ci
+            overlap: 1h
+            secretKey: ci
+          - existingSecret: trow-robots
+            expires: never
+            name: deploy
+            secretKey: deploy
+        trow.io/htpasswd: ""
+        trow.io/webhooks.yaml: 'validating: []'
+        trow.io/settings: |
+          [auth]
+            anonymous_pull = true
+            htpasswd = "/config/htpasswd"
+          [cache]
+            high = "75%"
+            low = "65%"
+          [cluster]
+            join = ["trow-peers:5001"]
+            level_delay = "24h"
+            peer_listen = "0.0.0.0:5001"
+          [kubernetes]
+            set = "trow"
+            webhooks = "/config/webhooks.yaml"
+          [ops]
+            listen = "0.0.0.0:5002"
+          [remote]
+            [remote.old]
+              endpoint = "https://old.example.com"
+          [retention]
+            running = true
+          [server]
+            hostnames = ["trow.internal"]
+            listen = "0.0.0.0:5000"
+            stop_within = "10m"
+          [webhook]
+            listen = "0.0.0.0:10250"
+            service = "trow-webhook.trow"
+    spec:
+      restartPolicy: Never
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: trow
+          image: docker.io/library/trow:1.0.0
+          imagePullPolicy: IfNotPresent
+          args: [serve, --check]
+          env:
+            - name: TROW_CONFIG
+              value: /trow-settings/trow.toml
+            - name: TROW_DATA_DIR
+              value: /data
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: TROW_CLUSTER_NAME
+              value: $(POD_NAME)
+            # A short name works with any cluster domain.
+            - name: TROW_CLUSTER_PEER_ADVERTISE
+              value: $(POD_NAME).trow-peers:5001
+            - name: TROW_CLUSTER_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+          resources:
+            requests: { cpu: 10m, memory: 32Mi }
+            limits: { cpu: 500m, memory: 128Mi }
+          volumeMounts:
+            - name: data
+              mountPath: /data
+            - name: trow-settings
+              mountPath: /trow-settings
+              readOnly: true
+            # Mount the whole directory, because subPath mounts are never updated.
+            - name: config
+              mountPath: /config
+              readOnly: true
+        - name: declaration
+          image: docker.io/library/trow:1.0.0
+          imagePullPolicy: IfNotPresent
+          args: [apply, --check, --source=chart, /declaration/declaration.yaml]
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+          resources:
+            requests: { cpu: 10m, memory: 32Mi }
+            limits: { cpu: 500m, memory: 128Mi }
+          volumeMounts:
+            - name: trow-declaration
+              mountPath: /declaration
+              readOnly: true
+      volumes:
+        - name: trow-declaration
+          downwardAPI:
+            items:
+              - path: declaration.yaml
+                fieldRef:
+                  fieldPath: metadata.annotations['trow.io/declaration']
+        - name: data
+          emptyDir: {}
+        - name: config
+          downwardAPI:
+            items:
+              - path: htpasswd
+                fieldRef:
+                  fieldPath: metadata.annotations['trow.io/htpasswd']
+              - path: webhooks.yaml
+                fieldRef:
+                  fieldPath: metadata.annotations['trow.io/webhooks.yaml']
+        - name: trow-settings
+          downwardAPI:
+            items:
+              - path: trow.toml
+                fieldRef:
+                  fieldPath: metadata.annotations['trow.io/settings']
