@@ -113,10 +113,7 @@ impl Registry {
 
     async fn leader(&self) -> Result<String> {
         let status: Value = serde_json::from_str(&self.trow.trow("cluster status --output json").await?)?;
-        let members = status["members"].as_array().context("the status has members")?;
-        let leader =
-            members.iter().find(|member| member["role"] == "leader").context("there is no leader")?;
-        Ok(leader["name"].as_str().context("a name")?.to_owned())
+        Ok(status["leader"].as_str().context("there is no leader")?.to_owned())
     }
 }
 
@@ -132,7 +129,7 @@ async fn production(kubernetes: Kubernetes) -> Result<()> {
     scanner.database(&[LOG4SHELL])?.push(&ci, "team-a/db", "2").await?;
     scanner.java_database()?.push(&ci, "team-a/java", "1").await?;
     Artifact::with_log4j()?.push(&ci, "team-a/app", "1").await?;
-    trow.expect_output(&format!("exec trow-0 -- trow vulns {}", LOG4SHELL.id), "team-a/app").await?;
+    trow.expect_output(&format!("exec trow-0 -- trow vulns {}", LOG4SHELL.id), "log4j-core").await?;
     trow.expect_output("exec trow-0 -- trow access who-can team-a/app", "Kubernetes:trow/trow-scan").await?;
     trow.expect_output("get events", "DeclarationApplied").await?;
 
