@@ -111,9 +111,25 @@ impl Registry {
         until(&format!("an upload to {repo} gets {status}"), WAIT_LIMIT, has_status).await
     }
 
-    async fn leader(&self) -> Result<String> {
+    /// Kills the leader's process, and returns its name.
+    async fn kill_leader(&self) -> Result<String> {
         let status: Value = serde_json::from_str(&self.trow.trow("cluster status --output json").await?)?;
-        Ok(status["leader"].as_str().context("there is no leader")?.to_owned())
+        let leader = status["leader"].as_str().context("there is no leader")?;
+        let field = async |path| self.trow.kubectl(&format!("get pod {leader} -o jsonpath={{{path}}}")).await;
+        let (machine, id) =
+            (field(".spec.nodeName").await?, field(".status.containerStatuses[0].containerID").await?);
+        let kill = [
+            "ctr",
+            "-n",
+            "k8s.io",
+            "tasks",
+            "kill",
+            "-s",
+            "KILL",
+            id.trim().trim_start_matches("containerd://"),
+        ];
+        self.trow.kubernetes().exec_on(machine.trim(), &kill).await?;
+        Ok(leader.to_owned())
     }
 }
 
@@ -141,16 +157,11 @@ async fn production(kubernetes: Kubernetes) -> Result<()> {
     trow.expect_output("logs job/trow-config-check --container=declaration", "\"shove\" is not one of")
         .await?;
 
-    let (mut pods, leader) = (trow.pods().await?, registry.leader().await?);
-    let valid = invalid.replace("shove", "push");
-    let kill = async {
-        let is_changed =
-            async || Ok(trow.kubectl("get configmap trow-policies -o yaml").await?.contains("shared/**"));
-        until("the ConfigMap changes", WAIT_LIMIT, is_changed).await?;
-        trow.kubectl(&format!("delete pod {leader} --force --grace-period=0")).await?;
-        registry.until_upload("shared/app", 202).await
-    };
-    let (_, took) = tokio::try_join!(trow.upgrade(&valid), kill)?;
+    // Without the hook, the ConfigMap changes before another node is elected.
+    let (mut pods, valid) = (trow.pods().await?, invalid.replace("shove", "push"));
+    let leader = registry.kill_leader().await?;
+    let (_, took) =
+        tokio::try_join!(trow.upgrade_with(&valid, "--no-hooks"), registry.until_upload("shared/app", 202))?;
     kubernetes.log_step(format_args!("the changed rule took effect after {took:.1?}"));
     timing::check("a changed rule", took, Duration::from_secs(30))?;
     pods.retain(|pod| pod.name != leader);

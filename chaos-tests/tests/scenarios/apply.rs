@@ -59,7 +59,7 @@ impl Repository {
         }
         statuses.dedup();
         ensure!(statuses.len() == 1, "the nodes disagree: {statuses:?}");
-        Ok(statuses[0].into())
+        Ok(statuses[0])
     }
 
     /// Returns the type, subject and action of each change in the audit log, oldest first.

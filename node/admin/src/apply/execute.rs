@@ -67,7 +67,7 @@ impl Applier {
             }
             Step::SetPolicy { name, base, text } => self.set_policy(name, actor, Some(base), text).await?,
             Step::FinishRule(rule) => self.replication.finish(actor, &rule, None).await?,
-            Step::Command(command) => drop(self.propose(actor, command).await?),
+            Step::Command(command) => drop(self.propose(actor, *command).await?),
         }
         Ok(())
     }

@@ -26,7 +26,7 @@ impl Planner {
         }
         let select =
             |name: &ObjectName| if let ObjectName::Pin(image) = name { Some(image.clone()) } else { None };
-        for (object, image) in self.to_prune(("policies.pins", declared.is_some()), select)? {
+        for (object, image) in self.prunable(("policies.pins", declared.is_some()), select)? {
             self.report(&object, ChangeAction::Deleted, Vec::new());
             remove.push((image.name.as_stored().clone(), image.reference));
         }
@@ -34,7 +34,7 @@ impl Planner {
             self.errors.push(format!("there would be more than {PINS_MAX} cache pins: remove some"));
         }
         if !add.is_empty() || !remove.is_empty() {
-            self.step(Phase::Pins, Step::Command(Command::SetPins { add, remove }));
+            self.step(Phase::Pins, Step::Command(Command::SetPins { add, remove }.into()));
         }
         Ok(())
     }

@@ -54,7 +54,7 @@ pub(super) enum Step {
         text: String,
     },
     FinishRule(String),
-    Command(Command),
+    Command(Box<Command>),
 }
 
 /// The result of comparing a declaration with the cluster.
@@ -191,7 +191,7 @@ impl Planner {
 
     /// Returns the objects of one kind that must be pruned, as mapped by `select`. Call it after claiming those in
     /// `field`, and with `is_listed` false if the declaration omits that field.
-    pub(super) fn to_prune<T>(
+    pub(super) fn prunable<T>(
         &mut self,
         (field, is_listed): (&str, bool),
         select: fn(&ObjectName) -> Option<T>,

@@ -60,10 +60,10 @@ impl Planner {
         }
         let select =
             |name: &ObjectName| if let ObjectName::Robot(name) = name { Some(name.clone()) } else { None };
-        for (object, name) in self.to_prune(("robots", declared.is_some()), select)? {
+        for (object, name) in self.prunable(("robots", declared.is_some()), select)? {
             accounts.robots.remove(&format!("{ROBOT_PREFIX}{name}"));
             self.report(&object, ChangeAction::Deleted, Vec::new());
-            self.step(Phase::ReduceRobots, Step::Command(Command::RemoveRobot { name }));
+            self.step(Phase::ReduceRobots, Step::Command(Command::RemoveRobot { name }.into()));
         }
         Ok(accounts)
     }

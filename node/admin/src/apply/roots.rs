@@ -44,7 +44,7 @@ impl Planner {
         let select = |name: &ObjectName| {
             if let ObjectName::TrustRoot(name) = name { Some(name.clone()) } else { None }
         };
-        for (object, name) in self.to_prune(("policies.trustRoots", declared.is_some()), select)? {
+        for (object, name) in self.prunable(("policies.trustRoots", declared.is_some()), select)? {
             if used.after.contains(&name) {
                 self.keep(&object);
                 self.plan.skipped.push(format!(

@@ -68,11 +68,7 @@ impl WarningSource for DeclarationHealth {
         let status = DeclarationStatus::read(view)?;
         let failed = status.error.map(|why| {
             let text = format!("the chart's `policies` and `robots` are not applied: {why}");
-            Finding::warning(
-                "declaration_failed",
-                text,
-                "fix the cause, and the leader applies them by itself",
-            )
+            Finding::warning("declaration_failed", text, "fix the cause; the leader retries automatically")
         });
         let overridden = overridden(view)?.into_iter().map(|name| {
             let text = format!("the {name} policy is overridden, and differs from the chart's values");
