@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use trow_api_oci::Blobs;
 use trow_api_oci::cooldown::Tenant;
 use trow_api_oci::migration::Migrations;
-use trow_api_oci::trust_roots;
+use trow_api_oci::trust_roots::{self, missing_root};
 use trow_api_oci::upstreams::Upstreams;
 use trow_api_oci::workloads;
 use trow_api_policy::access::{Permissions, Verb};
@@ -152,10 +152,8 @@ impl Explainer {
         for (name, identity) in policy.identities() {
             let root = &identity.trust_root;
             if trust_roots::find(&self.evaluator.sources.metadata.local(), root)?.is_none() {
-                about_names.push(format!(
-                    "identities.{name} matches no signature, because trust root {root} does not exist: add it with \
-                     `trow trust-root import`"
-                ));
+                about_names
+                    .push(format!("identities.{name} matches no signature, because {}", missing_root(root)));
             }
         }
         let unavailable =

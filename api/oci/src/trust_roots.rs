@@ -37,3 +37,8 @@ pub fn find(view: &View, name: &str) -> Result<Option<Cow<'static, str>>, StateE
     let stored = StoredRoot::get(view, name)?.map(|stored| stored.value.json.into());
     Ok(stored.or_else(|| built_in(name).map(|root| root.json.into())))
 }
+
+/// Returns the message for a root that does not exist.
+pub fn missing_root(name: &str) -> String {
+    format!("trust root {name} does not exist: add it with `trow trust-root import`")
+}

@@ -16,6 +16,7 @@ use trow_api_spec::UpstreamImage;
 use trow_raft_types::Digest;
 
 use crate::access::is_valid_name;
+use crate::yaml::LENGTH_MAX;
 pub use embedded::{DeclaredPolicy, shift_lines};
 pub use name::{ObjectName, PolicyName};
 
@@ -122,7 +123,11 @@ impl Declaration {
             Declaration { source: source.unwrap_or_default().to_owned(), ..Self::default() };
         let mut errors = Vec::new();
         for (name, text) in files {
-            errors.extend(parse::file(&mut declaration, name, &normalized(text)));
+            // A reader cuts off a longer file, and the rest may be valid and short enough without its carriage returns.
+            match text.len() > LENGTH_MAX {
+                true => errors.push(format!("{name}: a file must not exceed {LENGTH_MAX} bytes")),
+                false => errors.extend(parse::file(&mut declaration, name, &normalized(text))),
+            }
         }
         if errors.is_empty() {
             errors.extend(declaration.resolve_source().err());

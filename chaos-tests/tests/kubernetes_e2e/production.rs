@@ -165,6 +165,9 @@ async fn production(kubernetes: Kubernetes) -> Result<()> {
     kubernetes.log_step(format_args!("the changed rule took effect after {took:.1?}"));
     timing::check("a changed rule", took, Duration::from_secs(30))?;
     pods.retain(|pod| pod.name != leader);
+    let emergency =
+        ["--namespace=trow", "exec", "-i", "trow-0", "--", "trow", "retention", "set", "-", "--override"];
+    kubernetes.kubectl_with(&emergency, "version: 1\n# Emergency.\n").await?;
     run_job(trow, "backup", "trow-backup").await?;
     trow.helm("rollback trow 1 --wait --timeout 5m").await?;
     registry.until_upload("shared/app", 403).await?;
@@ -188,5 +191,9 @@ async fn production(kubernetes: Kubernetes) -> Result<()> {
     ensure!(registry.ci().await?.start_upload("shared/app").await?.status == 403);
     let status = trow.trow("cluster status --output json").await?;
     ensure!(!status.contains("declaration_") && !status.contains("policy_replaced"), "{status}");
+    ensure!(
+        status.contains("policy_overridden") && trow.trow("retention get").await?.contains("Emergency"),
+        "{status}"
+    );
     Ok(())
 }

@@ -160,6 +160,9 @@ async fn a_changed_secret_overlaps_and_a_disabled_one_stays_rejected_after_a_res
                 "{fields}"
             );
         }
+        git.write("robots.yaml", &robot("secretFile: second").replace("name: ci", "name: other"))?;
+        git.apply(1, "", "the same secret as robot/ci").await?;
+        git.write("robots.yaml", &robot("secretFile: second, overlap: 0s"))?;
         git.trow.expect_output(1, "robot rotate ci", "declared by the source git").await?;
         git.trow.expect_exit(0, "robot disable ci").await?;
         git.apply(0, "", "was disabled").await?;
@@ -192,6 +195,7 @@ async fn pruning_deletes_only_what_the_source_itself_declared() {
         git.apply(1, "", "robot/ci was made by hand").await?;
         declare(&format!("{policies}, confirm: {{ adopt: [robot/ci] }}"))?;
         git.apply(0, "", "robot/ci adopted").await?;
+        git.trow.expect_exit(0, &format!("trust-root import unused {}", git.dir.join("a.json").display())).await?;
         declare(&policies.replace("a.json", "b.json").replace("a@", "b@"))?;
         git.apply(1, "", "cannot change together").await?;
 
@@ -229,9 +233,10 @@ async fn a_lockout_needs_the_digest_of_the_policy_that_causes_it() {
         git.write("access.yaml", "rules: [{ who: [robot+ci], cluster: [admin] }]")?;
         git.write("robots.yaml", &robot("secretFile: first"))?;
         git.apply(0, "", "robot/ci created").await?;
+        git.write("robots.yaml", "source: git\nrobots: []")?;
+        git.apply(0, "--prune --dry-run", "leaves only the admin token").await?;
         // The new policy still names the account, which the same run deletes.
         git.write("access.yaml", "rules: [{ who: [robot+ci], cluster: [admin, view] }]")?;
-        git.write("robots.yaml", "source: git\nrobots: []")?;
         let error = git.trow.expect_exit(1, &format!("apply {} --prune", git.dir.display())).await?;
         let digest = &error[error.find("sha256:").context("no digest")?..][..71];
         git.write("confirm.yaml", &format!("policies: {{ confirm: {{ lockout: '{digest}' }} }}"))?;
@@ -244,7 +249,7 @@ async fn a_lockout_needs_the_digest_of_the_policy_that_causes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_held_rule_does_not_start_and_a_finished_one_stays_finished_after_a_rollback() {
+async fn a_held_rule_does_not_start_and_a_rollback_does_not_restart_a_finished_one() {
     scenario("apply-replication", LIMIT, async {
         let (old, trow) = with_mock(1).await?;
         add(&old, "app", "1");
@@ -256,13 +261,38 @@ async fn a_held_rule_does_not_start_and_a_finished_one_stays_finished_after_a_ro
         git.apply(0, "", "policy/replication created").await?;
         git.trow.until_idle().await?;
         git.trow.expect_exit(0, "replication finish move").await?;
-        let finished = git.trow.rule().await?["phase"].clone();
-        for body in [rule, "", rule] {
-            git.write("replication.yaml", body)?;
-            git.apply(0, "", "").await?;
-        }
-        ensure!(finished == "finished" && git.trow.rule().await?["phase"] == finished);
         git.apply(0, "--exit-code", "no changes").await?;
+        git.write("replication.yaml", &format!("# Edited.\n{rule}"))?;
+        git.apply(0, "", "policy/replication updated").await?;
+        ensure!(git.trow.rule().await?["phase"] == "finished");
+        git.trow.set_policy(0, "replication", "").await?;
+        git.apply(1, "", "was finished and removed earlier").await?;
+        git.write("replication.yaml", &rule.replace("move", "again"))?;
+        git.apply(0, "", "policy/replication updated").await?;
+        git.trow.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn disabling_reaches_every_account_with_the_secret_and_blocks_no_policy_change() {
+    scenario("apply-disable", LIMIT, async {
+        let git = Repository::start(1).await?;
+        let access = "groups: { ci: [] }\nrules: [{ who: ['group:ci'], can: [push], repos: [a] }]";
+        git.write("access.yaml", access)?;
+        git.write("robots.yaml", &robot("groups: [ci], secretFile: first"))?;
+        git.apply(0, "", "robot/ci created").await?;
+        // The first secret moves to another account while it still overlaps.
+        git.write("robots.yaml", &robot("groups: [ci], secretFile: second"))?;
+        git.write("more.yaml", &robot("secretFile: first").replace("name: ci", "name: other"))?;
+        git.apply(0, "", "previous secret until").await?;
+        git.trow.expect_output(0, "robot disable other", "robot+ci had the same secret").await?;
+        ensure!([git.upload("a", "first").await?, git.upload("a", "second").await?] == [401, 202]);
+
+        git.trow.expect_exit(0, "robot disable ci").await?;
+        git.trow.set_policy(0, "access", &format!("# By hand.\n{access}")).await?;
+        git.apply(0, "", "policy/access updated").await?;
+        ensure!(git.upload("a", "second").await? == 401);
         git.trow.done()
     })
     .await;

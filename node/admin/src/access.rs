@@ -24,7 +24,7 @@ use trow_api_policy::declaration::PolicyName;
 use trow_api_policy::image_policy::{Invalid, LENGTH_MAX};
 use trow_api_spec::Prefixes;
 use trow_raft_consensus::{Metadata, blocking};
-use trow_raft_state::PolicyKind;
+use trow_raft_state::{PolicyKind, StateError, View};
 use trow_raft_types::command::{ACCESS_LEVEL, CREDENTIALS_LEVEL, RECORDS_LEVEL, SCAN_LEVEL};
 use trow_raft_types::{Applied, Command, Outcome, Rejection};
 
@@ -36,7 +36,7 @@ use super::request::{self, Request};
 use super::revisions;
 use super::robots::scoped::{manager_changes, manager_gains};
 use super::router::Scope;
-use crate::apply::owner::ManualChange;
+use crate::apply::manual::ManualChange;
 use crate::metadata::Committed;
 
 /// The time limit for comparing the permissions of two policies.
@@ -243,7 +243,7 @@ async fn set(r: Request<SetAccessPolicy, Prefixes>) -> Result<Committed<SetPolic
     let manual = ManualChange::check(&r, PolicyName::Access, query.is_override)?;
     let mut warnings =
         validate(&r.auth, &r.state, caller, &text, None).await?.confirm(caller.caller(), query.force)?;
-    warnings.extend(manual.record(&r, &text).await?);
+    warnings.extend(manual.record(&r, query.revision, &text).await?);
     let applied = commit_policy(&r.metadata, r.actor(), query.revision, text).await?;
     warnings.extend(propagate_access(&r.metadata, applied.index).await);
     let (revision, log_id) = (applied.index, applied.index);
@@ -266,6 +266,22 @@ pub(crate) async fn commit_policy(
     let applied = accepted(applied)?;
     tracing::info!(revision = applied.index, "access policy updated");
     Ok(applied)
+}
+
+/// Warns if the current policy has administrators now, but none with the `future` accounts.
+pub(crate) fn last_administrator_warning(
+    auth: &Auth,
+    view: &View,
+    future: &Accounts,
+) -> Result<Option<String>, StateError> {
+    let policy =
+        view.access()?.and_then(|row| AccessPolicy::parse(&String::from_utf8_lossy(&row.document)).ok());
+    let (policy, current) = (policy.unwrap_or_default(), auth.accounts()?);
+    let [before, after] =
+        [&current, future].map(|accounts| Validator::new(&policy, accounts).administrator_line());
+    Ok(before.filter(|_| after.is_none()).map(|line| {
+        format!("no account has `cluster: [admin]` any more (line {line} of the access policy), which leaves only the admin token")
+    }))
 }
 
 /// Explains the lockout by a policy without administrators, if the `current` policy has any.

@@ -8,6 +8,7 @@
 
 mod chart;
 mod execute;
+pub(crate) mod manual;
 pub(crate) mod owner;
 mod pins;
 mod plan;
@@ -23,14 +24,16 @@ use trow_api_admin::endpoints::apply::ApplyDeclaration;
 use trow_api_admin::types::apply::{ApplyRequest, ApplyResponse};
 use trow_api_oci::Auth;
 use trow_api_policy::access::Permissions;
-use trow_api_policy::declaration::{CHART, Declaration, TOTAL_MAX};
+use trow_api_policy::declaration::{CHART, Declaration, PolicyName, TOTAL_MAX};
 use trow_api_spec::Prefixes;
 use trow_raft_consensus::{Metadata, blocking};
+use trow_raft_types::Origin;
 use trow_replication::Replication;
 
 pub use chart::initial_commands;
 pub(crate) use chart::wait_for_first_attempt;
 pub use status::DeclarationHealth;
+pub(crate) use status::DeclarationStatus;
 
 use crate::error::AdminError;
 use crate::images::Images;
@@ -62,6 +65,8 @@ struct Input {
     secrets: BTreeMap<String, String>,
     /// The content of each trust root's file.
     root_files: BTreeMap<String, String>,
+    /// Whether a Kubernetes object manages the image policy.
+    image_origin: trow_kubernetes::Origin,
     prune: bool,
     /// The permissions with which the access policy is checked.
     caller: Permissions,
@@ -72,6 +77,14 @@ struct Input {
 impl Applier {
     fn metadata(&self) -> &Metadata {
         &self.auth.parts().metadata
+    }
+
+    /// Asks the Kubernetes API only if the image policy is declared.
+    async fn image_origin(&self, declaration: &Declaration) -> trow_kubernetes::Origin {
+        match declaration.policies.contains_key(&PolicyName::Image) {
+            true => (self.image_policy.source)().await,
+            false => trow_kubernetes::Origin::Commands,
+        }
     }
 }
 
@@ -92,10 +105,17 @@ async fn apply(r: Request<ApplyDeclaration, Applier>) -> Result<ApplyResponse, A
     }
     let source = declaration.source.clone();
     let (caller, actor) = (r.permissions.clone(), r.actor().to_owned());
-    let input = Input { declaration, secrets, root_files: trust_roots, prune, caller, actor };
+    let image_origin = r.state.image_origin(&declaration).await;
+    let input = Input { declaration, secrets, root_files: trust_roots, image_origin, prune, caller, actor };
     let mut plan = r.state.plan(input).await?;
     if !dry_run {
-        r.state.execute(&mut plan, r.actor(), &|| true).await?;
+        // A client that disconnects must not leave accounts without their new groups, perhaps its own.
+        let (applier, actor) = (r.state.clone(), r.actor().to_owned());
+        let execute = async move { applier.execute(&mut plan, &actor, &|| true).await.map(|()| plan) };
+        let task = tokio::spawn(Origin::current().unwrap_or_default().scope(execute));
+        plan = task
+            .await
+            .map_err(|why| AdminError::Unavailable(format!("the changes were interrupted: {why}")))??;
     }
     Ok(ApplyResponse {
         source,

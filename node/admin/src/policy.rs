@@ -31,7 +31,7 @@ use super::metadata::{PROPAGATION_TIMEOUT, accepted, commit_response, read_or_st
 use super::request::{self, Request};
 use super::revisions;
 use super::router::Scope;
-use crate::apply::owner::ManualChange;
+use crate::apply::manual::ManualChange;
 use crate::metadata::Committed;
 use crate::stats::StatsCollector;
 
@@ -136,7 +136,7 @@ async fn set(r: Request<SetImagePolicy, ImagePolicy>) -> Result<Committed<SetPol
     };
     let policy = Policy::parse(&document).map_err(AdminError::Policy)?;
     check_settable(metadata, explainer, &document, &policy)?;
-    let drift = manual.record(&r, &document).await?;
+    let drift = manual.record(&r, base, &document).await?;
     let (applied, mut warnings) =
         commit_policy(metadata, (explainer, releases.as_ref()), actor, base, document, &policy).await?;
     warnings.extend(doubt.into_iter().chain(drift));

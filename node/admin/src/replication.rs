@@ -18,7 +18,7 @@ use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::PolicyKind;
 use trow_replication::{Replication, RequestError};
 
-use super::apply::owner::ManualChange;
+use super::apply::manual::ManualChange;
 use super::error::AdminError;
 use super::metadata::{Committed, read_or_stale};
 use super::request::{self, Request};
@@ -80,7 +80,7 @@ async fn set(
         // A rejected policy must not leave an override behind.
         r.state.check_policy(policy.clone(), None).await?;
     }
-    let drift = manual.record(&r, &text).await?;
+    let drift = manual.record(&r, query.revision, &text).await?;
     let (index, mut warnings) = r.state.set_policy(r.actor(), (policy, text), query.revision).await?;
     warnings.extend(drift);
     Ok(Committed {

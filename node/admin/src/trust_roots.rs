@@ -15,7 +15,7 @@ use trow_api_admin::endpoints::trust_root::{DeleteTrustRoot, GetTrustRoot, Impor
 use trow_api_admin::types::trust_root::{TrustRootChange, TrustRootDocument, TrustRootList};
 use trow_api_oci::records::{self, Record as _, Update};
 use trow_api_oci::trust_roots::{self, StoredRoot};
-use trow_api_policy::declaration::ObjectName;
+use trow_api_policy::declaration::{ObjectName, normalized};
 use trow_api_policy::image_policy::{Policy, check_name};
 use trow_api_policy::signature::sigstore::{BUILT_IN, ROOT_MAX, TrustRoot, built_in};
 use trow_cache::upstream::Registries;
@@ -24,7 +24,7 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::command::{PRESENCE_LEVEL, TRUST_LEVEL};
 use trow_raft_types::{Digest, RecordAudit, RecordChange, clock};
 
-use super::apply::owner::{check_unlocked, drift_warning};
+use super::apply::owner::{Owner, check_unlocked, drift_warning};
 use super::error::AdminError;
 use super::metadata::{Committed, propagate, read_or_stale};
 use super::request::{self, Request};
@@ -116,7 +116,12 @@ async fn import(r: Request<ImportTrustRoot, TrustRoots>) -> Result<Committed<Tru
     let json = body.document.trim_start_matches('\u{feff}').to_owned();
     let Import { root, audit, warning } = Import::new(&r.metadata, &name, json)?;
     let (source, log_id) = records::update(&r.metadata, r.actor(), |view| {
-        let source = check_unlocked(view, &ObjectName::TrustRoot(name.clone()))?;
+        let object = ObjectName::TrustRoot(name.clone());
+        // Importing a declared root's own content only confirms that it is still current.
+        let is_same =
+            trust_roots::find(view, &name)?.is_some_and(|old| normalized(&old) == normalized(&root.json));
+        let renewal = if is_same { Owner::renew(view, &object, root.at)? } else { None };
+        let source = if renewal.is_some() { None } else { check_unlocked(view, &object)? };
         let (mut base, mut others) = (0, 0);
         StoredRoot::scan(view, |key, stored| match key == name {
             true => base = stored.revision,
@@ -127,7 +132,11 @@ async fn import(r: Request<ImportTrustRoot, TrustRoots>) -> Result<Committed<Tru
                 "the limit of {OWN_MAX} additional trust roots is reached: delete one first"
             )));
         }
-        Ok(Update { changes: vec![root.put(&name, base)], audit: Some(audit.clone()), result: source })
+        Ok(Update {
+            changes: [root.put(&name, base)].into_iter().chain(renewal).collect(),
+            audit: Some(audit.clone()),
+            result: source,
+        })
     })
     .await?;
     let taken = source

@@ -9,7 +9,7 @@ use serde_json::json;
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::apply::ApplyDeclaration;
 use trow_api_admin::text::pluralize;
-use trow_api_admin::types::apply::{ApplyRequest, ApplyResponse};
+use trow_api_admin::types::apply::{ApplyRequest, ApplyResponse, ChangeAction};
 use trow_api_policy::declaration::Declaration;
 
 use super::client::block_on;
@@ -87,7 +87,9 @@ fn format(response: &ApplyResponse) -> String {
     let mut lines = Vec::new();
     for change in &response.changes {
         lines.push(change.to_string());
-        lines.extend(change.diff.iter().filter(|_| response.dry_run).map(|line| format!("  {line}")));
+        // The diff of a rotation says how long the previous secret remains valid.
+        let has_diff = response.dry_run || change.action == ChangeAction::Rotated;
+        lines.extend(change.diff.iter().filter(|_| has_diff).map(|line| format!("  {line}")));
     }
     if lines.is_empty() { "no changes".to_owned() } else { lines.join("\n") }
 }

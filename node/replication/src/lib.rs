@@ -14,6 +14,7 @@ mod copy;
 mod deletion;
 mod dismiss;
 mod error;
+mod finished;
 mod metrics;
 mod ownership;
 mod pass;
@@ -43,6 +44,7 @@ use trow_raft_types::{Reference, RepoName};
 use context::Context;
 pub use context::{DiskSpace, ReplicationParts};
 pub use error::RequestError;
+pub use finished::restarted_rules;
 pub use status::status;
 
 /// A node's part in replication. Cheap to clone.

@@ -9,12 +9,14 @@ use trow_api_policy::access::AccessRules;
 use trow_api_policy::replication::{ReplicationPolicy, Rule};
 use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::command::{REPLICATION_LEVEL, SHARED_RECORD_LEVEL};
+use trow_raft_types::command::{RECORDS_LEVEL, REPLICATION_LEVEL, SHARED_RECORD_LEVEL};
+use trow_raft_types::limits::RECORD_CHANGES_MAX;
 use trow_raft_types::replication::{RuleStep, WorkItem};
-use trow_raft_types::{Command, Outcome, RepoName};
+use trow_raft_types::{Command, Outcome, RecordChange, RepoName};
 
 use crate::Replication;
 use crate::error::RequestError;
+use crate::finished;
 use crate::ownership::{Owners, takes_over};
 use crate::requests::READ_TIMEOUT;
 
@@ -29,6 +31,8 @@ struct Effects {
     widened: BTreeSet<String>,
     /// The repositories that leave a record, each with a rule that has that record.
     uncovered: Vec<(String, RepoName)>,
+    /// The records of the finished rules that are removed.
+    finished: Vec<RecordChange>,
 }
 
 impl Replication {
@@ -43,7 +47,10 @@ impl Replication {
         base: Option<u64>,
     ) -> Result<(u64, Vec<String>), RequestError> {
         let rules = policy.rules.iter().map(Rule::spec).collect();
-        let Effects { warnings, widened, uncovered } = self.confirmed_effects(policy, None).await?;
+        let Effects { warnings, widened, uncovered, finished } = self.confirmed_effects(policy, None).await?;
+        for changes in finished.chunks(RECORD_CHANGES_MAX) {
+            self.commit(actor, Command::ChangeRecords { changes: changes.to_vec(), audit: None }).await?;
+        }
         let revision =
             self.commit(actor, Command::SetReplication { base, document: text.into(), rules }).await?;
         self.widen(actor, widened).await;
@@ -80,6 +87,9 @@ impl Replication {
             (self.0.metadata.local(), Effects { warnings: policy.warnings.clone(), ..Effects::default() });
         let (before, is_shared) = (self.0.policy(&view)?.1, view.level()? >= SHARED_RECORD_LEVEL);
         let (old_owners, owners) = (Owners::of(&view, &before)?, Owners::of(&view, policy)?);
+        if view.level()? >= RECORDS_LEVEL {
+            effects.finished = finished::remember(&view, &before, policy)?;
+        }
         for rule in &policy.rules {
             effects
                 .warnings

@@ -47,8 +47,8 @@ pub fn list(view: &View, after: u64) -> Result<Vec<Omitted>, StateError> {
                 add("robot_accounts", text, robot_accounts(view, after)?);
             }
             Unsalvaged::DisabledSecrets => {
-                let text = "Disabled secrets. They may work again, so replace the secrets of these robot accounts, or \
-                            repeat `trow robot disable`";
+                let text = "Disabled secrets. They may work again, so repeat `trow robot disable` for these robot \
+                            accounts before you give them new secrets";
                 let mut names = BTreeSet::new();
                 DisabledSecret::scan(view, |_, secret| {
                     names.extend((secret.revision > after).then_some(secret.value.robot))

@@ -144,6 +144,7 @@ fn of_record(name: RecordName) -> Option<Unsalvaged> {
             Unsalvaged::ReleaseAges
         }
         R::DisabledSecret => Unsalvaged::DisabledSecrets,
+        R::FinishedRule => Unsalvaged::ReplicationProgress,
         R::Owner => Unsalvaged::Sources,
         R::CooldownApproval => Unsalvaged::Approvals,
         R::ScanResult | R::ScanRequest => Unsalvaged::ScanResults,

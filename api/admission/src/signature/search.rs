@@ -108,7 +108,7 @@ impl ParsedRoots {
             Some(json) => {
                 TrustRoot::parse(json).map_err(|why| format!("trust root {name} is unusable: {why}"))
             }
-            None => Err(format!("trust root {name} does not exist: add it with `trow trust-root import`")),
+            None => Err(trow_api_oci::trust_roots::missing_root(name)),
         };
         let root = self.0.entry(name.to_owned()).or_insert_with(parse);
         let root = root.as_ref().map_err(|why| Problem { why: why.clone(), is_unknown: true })?;

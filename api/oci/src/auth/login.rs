@@ -130,7 +130,8 @@ impl Auth {
     pub fn accounts(&self) -> Result<Accounts, StateError> {
         let (parts, now) = (self.parts(), clock::now());
         let robots = parts.metadata.local().robots()?.into_iter();
-        let valid = robots.filter(|(_, row)| row.robot.secrets_at(now).next().is_some());
+        let (valid, inactive): (Vec<_>, Vec<_>) =
+            robots.partition(|(_, row)| row.robot.secrets_at(now).next().is_some());
         let mut scoped = Vec::new();
         ScopedRobot::scan(&parts.metadata.local(), |key, account| {
             scoped.extend(
@@ -140,7 +141,11 @@ impl Auth {
         Ok(Accounts {
             scoped,
             users: parts.settings.users.as_ref().map(|users| users.names()).unwrap_or_default(),
-            robots: valid.map(|(name, row)| (format!("{ROBOT_PREFIX}{name}"), row.robot.groups)).collect(),
+            inactive_groups: inactive.into_iter().flat_map(|(_, row)| row.robot.groups).collect(),
+            robots: valid
+                .into_iter()
+                .map(|(name, row)| (format!("{ROBOT_PREFIX}{name}"), row.robot.groups))
+                .collect(),
         })
     }
 

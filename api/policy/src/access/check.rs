@@ -32,6 +32,8 @@ pub struct Accounts {
     pub users: BTreeSet<String>,
     /// The groups of each robot account that has a valid secret, keyed by its prefixed name.
     pub robots: BTreeMap<String, Vec<String>>,
+    /// The groups of the robot accounts whose secrets have all expired or are disabled.
+    pub inactive_groups: BTreeSet<String>,
     /// The scoped robot accounts that have a valid secret.
     pub scoped: Vec<Arc<ScopedRobotCaller>>,
 }
@@ -59,7 +61,10 @@ impl<'a> Validator<'a> {
 
     /// Returns the errors that prevent the policy from being set.
     pub fn errors(&self) -> Vec<Invalid> {
-        let empty = self.policy.groups.iter().filter(|group| self.members(&group.name).is_empty());
+        // Disabling a group's only account must not block the next change of the policy.
+        let empty = self.policy.groups.iter().filter(|group| {
+            self.members(&group.name).is_empty() && !self.accounts.inactive_groups.contains(&group.name)
+        });
         let mistake = |group: &super::Group| Invalid {
             field: format!("groups.{}", group.name),
             line: group.at.line,

@@ -48,6 +48,7 @@ fn can(rules: &Arc<AccessRules>, caller: &Caller, repo: &str) -> String {
 
 fn accounts() -> Accounts {
     Accounts {
+        inactive_groups: ["dormant".to_owned()].into(),
         scoped: Vec::new(),
         users: ["alice", "bob"].map(str::to_owned).into(),
         robots: [("robot+ci".to_owned(), vec!["ci".to_owned()])].into(),

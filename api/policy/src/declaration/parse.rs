@@ -10,7 +10,7 @@ use trow_raft_types::limits::PINS_MAX;
 use super::name::robot_name;
 use super::{Declaration, DeclaredPolicy, DeclaredRobot, PolicyName, RootContent, SecretLocation};
 use crate::access::is_valid_name;
-use crate::access::robot::{DEFAULT_OVERLAP, GROUPS_MAX};
+use crate::access::robot::{DEFAULT_OVERLAP, GROUPS_MAX, is_secret};
 use crate::image_policy::check_name;
 use crate::signature::sigstore::TrustRoot;
 use crate::yaml::reader::{FieldValue, Fields, Reader};
@@ -220,7 +220,7 @@ fn secret_location(r: &mut Reader, fields: &Fields<'_>) -> Option<SecretLocation
 
 /// Reads the location of a secret, which later messages repeat. It must therefore not be the secret itself.
 fn reference(text: &str) -> Result<String, String> {
-    match crate::access::robot::is_secret(text.trim()) {
+    match text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').any(is_secret) {
         true => Err(
             "this is a secret, which must not be in a declaration: generate a new one, and name its location"
                 .to_owned(),

@@ -105,7 +105,10 @@ fn what_could_delete_or_leak_by_accident_is_rejected() {
         ("robots: [{name: a, expires: never}]", "needs either `secretFile`"),
         ("robots: [{name: a, expires: never, existingSecret: s}]", "works only in the chart"),
         (&format!("robots: [{{name: a, expires: never, secret: {secret}}}]"), "secret: unknown field"),
-        (&format!("robots: [{{name: a, expires: never, secretFile: {secret}}}]"), "this is a secret"),
+        (
+            &format!("robots: [{{name: a, expires: never, secretFile: 'robot+a:{secret}'}}]"),
+            "this is a secret",
+        ),
         ("robots: [{name: team+a, expires: never, secretFile: s}]", "the name must be"),
         ("policies: {trustRoots: [{name: a, json: '{'}]}", "trustRoots[0].json"),
         ("policies: {confirm: {lockout: true}, pins: []}", "confirm.lockout"),
@@ -114,6 +117,7 @@ fn what_could_delete_or_leak_by_accident_is_rejected() {
         assert!(error.contains(expected) && !error.contains(&secret), "{body}: {error}");
     }
     for (text, source, expected) in [
+        (&*format!("{ACCESS}{}", "#\r\n".repeat(LENGTH_MAX / 3)), None, "must not exceed"),
         ("# Nothing.\n", None, "the file is empty"),
         (ACCESS, None, "must be named access.yaml"),
         ("version: 1\nrobots: []", None, "need a source"),

@@ -15,7 +15,7 @@ use trow_api_admin::text::truncate;
 use trow_api_oci::records::{self, Record as _, Stored, Update};
 use trow_api_policy::access::Caller;
 use trow_api_policy::declaration::{CHART, Declaration, ObjectName, PolicyName, SecretLocation};
-use trow_kubernetes::{ApiError, DeclarationObjects, emit_event, emit_warning};
+use trow_kubernetes::{ApiError, DeclarationObjects, Origin, emit_event, emit_warning};
 use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::command::SYSTEM;
@@ -97,8 +97,10 @@ struct Controller<'a> {
     applier: &'a Applier,
     objects: &'a DeclarationObjects,
     term: u64,
-    /// The digest of each policy in the last valid declaration of this term.
-    policies: Option<BTreeMap<String, Digest>>,
+    /// See [`DeclarationStatus::policies`].
+    policies: BTreeMap<String, Digest>,
+    /// The last response that an `ImagePolicy` exists, and since when it has been missing.
+    image_policy: Option<(Origin, Option<Instant>)>,
     failing_since: Option<Instant>,
 }
 
@@ -125,8 +127,14 @@ impl Applier {
                 continue;
             };
             let (changed, term) = (Notify::new(), metadata.leadership().term);
-            let mut controller =
-                Controller { applier: &self, objects, term, policies: None, failing_since: None };
+            let mut controller = Controller {
+                applier: &self,
+                objects,
+                term,
+                policies: BTreeMap::new(),
+                image_policy: None,
+                failing_since: None,
+            };
             tokio::select! {
                 () = objects.watch(&changed) => {}
                 () = controller.run(&changed, &mut locks) => {}
@@ -226,11 +234,11 @@ impl Controller<'_> {
 
     async fn apply(&mut self) -> Result<Plan, Failure> {
         let (applier, name) = (self.applier, self.objects.display_name());
+        self.policies.clear();
         let text = match self.objects.read().await {
             Ok(text) => text,
             // An earlier chart has neither the annotation, nor the ConfigMap and the permission to read it.
             Err(ApiError::Rejected { code: 403 | 404, .. }) if self.is_declared() == Some(false) => {
-                self.policies = Some(BTreeMap::new());
                 return Ok(applier.unlock().await.map(|()| Plan::default())?);
             }
             Err(error) => return Err(Failure::Transient(format!("failed to read {name}: {error}"))),
@@ -239,7 +247,8 @@ impl Controller<'_> {
         let declaration = blocking(move || Declaration::parse(&files, Some(CHART))).await;
         let declaration = declaration.map_err(|errors| Failure::Rejected(errors.to_string()))?;
         self.policies =
-            Some(declaration.policies.iter().map(|(name, it)| (name.to_string(), it.digest())).collect());
+            declaration.policies.iter().map(|(name, it)| (name.to_string(), it.digest())).collect();
+        let image_origin = self.confirmed(applier.image_origin(&declaration).await);
         let secrets = self.read_secrets(&declaration).await?;
         // Whoever can write the ConfigMap is an administrator.
         let caller = applier.auth.parts().rules.get().map_err(AdminError::from)?.permissions(Caller::Admin);
@@ -247,6 +256,7 @@ impl Controller<'_> {
             declaration,
             secrets,
             root_files: BTreeMap::new(),
+            image_origin,
             prune: true,
             caller,
             actor: name.clone(),
@@ -254,6 +264,20 @@ impl Controller<'_> {
         let mut plan = applier.plan(input).await?;
         let result = applier.execute(&mut plan, &name, &|| self.is_leader()).await;
         result.map(|()| plan).map_err(|error| Failure::Transient(error.to_string()))
+    }
+
+    /// Treats an `ImagePolicy` as deleted only after it has been missing for a while, because one 404 is no proof.
+    fn confirmed(&mut self, origin: Origin) -> Origin {
+        match (&origin, &mut self.image_policy) {
+            (Origin::Object { .. }, seen) => *seen = Some((origin.clone(), None)),
+            (Origin::Commands, Some((object, missing_since))) => {
+                if missing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE {
+                    return object.clone();
+                }
+            }
+            _ => {}
+        }
+        origin
     }
 
     async fn read_secrets(&self, declaration: &Declaration) -> Result<BTreeMap<String, String>, Failure> {
@@ -299,7 +323,7 @@ impl Controller<'_> {
             // A restore rejects every change, and the cluster that it creates starts over.
             if self.is_leader() && !view.is_restoring()? {
                 new.is_declared = self.is_declared() == Some(true);
-                new.policies = self.policies.clone().unwrap_or(new.policies);
+                new.policies.clone_from(&self.policies);
                 new.error = outcome.as_ref().err().map(|why| one_line(why));
                 new.skipped = outcome
                     .as_ref()

@@ -66,7 +66,6 @@ impl Applier {
                 revisions.robots.insert(name, index);
             }
             Step::SetPolicy { name, base, text } => self.set_policy(name, actor, Some(base), text).await?,
-            Step::FinishRule(rule) => self.replication.finish(actor, &rule, None).await?,
             Step::Command(command) => drop(self.propose(actor, *command).await?),
         }
         Ok(())

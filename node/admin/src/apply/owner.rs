@@ -4,18 +4,15 @@
 //! for exists, so an object that is deleted and made again by hand has no source.
 
 use serde::{Deserialize, Serialize};
-use trow_api_admin::audit::record::kind;
 use trow_api_admin::types::policy::PolicyResponse;
-use trow_api_oci::records::{self, Record, Stored, UnknownFields, Update};
+use trow_api_oci::records::{Record, Stored, UnknownFields};
 use trow_api_oci::trust_roots::StoredRoot;
-use trow_api_policy::access::Caller;
 use trow_api_policy::declaration::{ObjectName, PolicyName, normalized};
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{Digest, RecordAudit, RecordClass, RecordKind, RecordName};
+use trow_raft_types::{Digest, RecordChange, RecordClass, RecordKind, RecordName};
 
-use super::status::DeclarationStatus;
+use super::manual::Override;
 use crate::error::AdminError;
-use crate::request::Request;
 
 /// The source of an object. The key is its [`ObjectName`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -28,20 +25,11 @@ pub(crate) struct Owner {
     pub(super) created_at: u64,
     /// The digest of the policy that the source last applied.
     pub(super) applied: Option<Digest>,
+    /// The digests of the policies that it applied before, oldest first.
+    pub(super) earlier: Vec<Digest>,
     pub(super) overridden: Option<Override>,
-    /// The names and identities of finished replication rules that the source has removed, oldest first.
-    pub(super) finished_rules: Vec<(String, String)>,
     #[serde(flatten)]
     pub(super) unknown: UnknownFields,
-}
-
-/// A policy that the admin token has set in place of the declared one.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Override {
-    /// The digest of the declared policy at that time.
-    pub(super) declared: Option<Digest>,
-    /// The digest of the replacement.
-    pub(super) replacement: Digest,
 }
 
 impl Record for Owner {
@@ -66,6 +54,17 @@ impl Owner {
         Ok(is_current.then_some(owner))
     }
 
+    /// Returns the change that keeps the source of an object that is stored again at `created_at`, if it has one.
+    pub(crate) fn renew(
+        view: &View,
+        name: &ObjectName,
+        created_at: u64,
+    ) -> Result<Option<RecordChange>, StateError> {
+        let (key, owner) = (name.to_string(), Owner::of(view, name)?);
+        let base = view.record(Owner::KIND, &key)?.map_or(0, |row| row.revision);
+        Ok(owner.map(|owner| Owner { created_at, ..owner }.put(&key, base)))
+    }
+
     /// Returns the message for an attempt to change a locked object.
     pub(super) fn locked_message(name: &ObjectName) -> String {
         let emergency = match name {
@@ -85,6 +84,11 @@ impl Owner {
 /// Returns the digest by which a policy is compared with a declared one.
 pub(super) fn policy_digest(text: &[u8]) -> Digest {
     Digest::sha256(normalized(&String::from_utf8_lossy(text)).as_bytes())
+}
+
+/// Returns the digest of the policy in effect.
+pub(super) fn current_digest(view: &View, name: PolicyName) -> Result<Option<Digest>, StateError> {
+    Ok(name.current(view)?.map(|row| policy_digest(&row.document)))
 }
 
 /// Rejects a change by hand to a locked object. Returns the source of any other declared object.
@@ -109,60 +113,4 @@ pub(crate) fn describe(
     let owner = Owner::of(view, &ObjectName::Policy(name))?;
     let locked = owner.as_ref().is_some_and(|owner| owner.is_locked);
     Ok(PolicyResponse { source: owner.map(|owner| owner.source), locked, ..policy })
-}
-
-/// The permission to set a policy by hand.
-#[must_use]
-pub(crate) struct ManualChange {
-    name: PolicyName,
-    owner: Option<Owner>,
-}
-
-impl ManualChange {
-    /// Rejects the request if the policy is locked, unless the admin token overrides it.
-    pub(crate) fn check<E, S: ?Sized>(
-        r: &Request<E, S>,
-        name: PolicyName,
-        is_override: bool,
-    ) -> Result<Self, AdminError> {
-        let object = ObjectName::Policy(name);
-        match Owner::of(&r.metadata.local(), &object)? {
-            Some(owner) if owner.is_locked && !is_override => {
-                Err(AdminError::Conflict(Owner::locked_message(&object)))
-            }
-            Some(owner) if owner.is_locked && *r.permissions.caller() != Caller::Admin => {
-                Err(AdminError::Denied("only the admin token can override a declared policy".to_owned()))
-            }
-            owner => Ok(ManualChange { name, owner }),
-        }
-    }
-
-    /// Records an override, so that the leader keeps the valid policy `text` that is set next. Returns a warning.
-    pub(crate) async fn record<E, S: ?Sized>(
-        self,
-        r: &Request<E, S>,
-        text: &str,
-    ) -> Result<Option<String>, AdminError> {
-        let (object, replacement) = (ObjectName::Policy(self.name), policy_digest(text.as_bytes()));
-        let Some(owner) = self.owner else { return Ok(None) };
-        if !owner.is_locked {
-            return Ok((owner.applied != Some(replacement)).then(|| drift_warning(&object, &owner.source)));
-        }
-        let key = object.to_string();
-        let plan = |view: &View| {
-            let Some(Stored { revision, value }) = Owner::get(view, &key)? else {
-                return Ok::<_, AdminError>(Update { changes: Vec::new(), audit: None, result: false });
-            };
-            // A newer declaration may be waiting for an error to be fixed. It must not end the override later.
-            let declared =
-                DeclarationStatus::read(view)?.policies.get(self.name.as_str()).copied().or(value.applied);
-            let owner = Owner { overridden: Some(Override { declared, replacement }), ..value };
-            let differs = declared != Some(replacement);
-            let audit = differs.then(|| RecordAudit::new(kind::ADMIN, &key, "overridden"));
-            Ok(Update { changes: vec![owner.put(&key, revision)], audit, result: differs })
-        };
-        let (differs, _) = records::update(&r.metadata, r.actor(), plan).await?;
-        Ok(differs
-            .then(|| format!("this overrides the chart's values until `{}` changes in them", object.field())))
-    }
 }

@@ -17,7 +17,11 @@ impl Planner {
             let (object, repo) = (ObjectName::Pin(image.clone()), image.name.as_stored());
             let exists = self.view.is_pinned(repo, &image.reference)?;
             // Two pins of one image are the same, so the pin of someone else is no conflict.
-            let Ok(claim) = self.may_claim(&object, exists)? else { continue };
+            let Ok(claim) = self.may_claim(&object, exists)? else {
+                let why = "belongs to someone else, who can remove it: to take it over, add it to `policies.confirm.adopt`";
+                self.plan.warnings.push(format!("{object} {why}"));
+                continue;
+            };
             self.claim(&object, claim, Owner::default())?;
             if !exists {
                 self.report(&object, ChangeAction::Created, Vec::new());

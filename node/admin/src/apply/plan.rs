@@ -53,7 +53,6 @@ pub(super) enum Step {
         base: u64,
         text: String,
     },
-    FinishRule(String),
     Command(Box<Command>),
 }
 
@@ -93,17 +92,16 @@ impl Applier {
         let view = self.metadata().read(READ_BEFORE_WRITE_TIMEOUT).await?;
         let mut planner =
             Planner { view, input, plan: Plan::default(), errors: Vec::new(), kept: BTreeSet::new() };
-        let changed = planner.compare_policies(self).await?;
-        let (auth, image_policy) = (self.auth.clone(), changed.get(&PolicyName::Image).cloned());
-        let (metadata, has_access) = (self.metadata().clone(), changed.contains_key(&PolicyName::Access));
+        let (auth, metadata) = (self.auth.clone(), self.metadata().clone());
         let compare = move || {
-            let accounts = planner.plan_robots(&auth, has_access)?;
-            planner.plan_roots(&metadata, image_policy.as_ref())?;
+            let changed = planner.compare_policies()?;
+            let accounts = planner.plan_robots(&auth, changed.contains_key(&PolicyName::Access))?;
+            planner.plan_roots(&metadata, changed.get(&PolicyName::Image))?;
             planner.plan_pins()?;
             planner.release_rest()?;
-            Ok::<_, AdminError>((planner, accounts))
+            Ok::<_, AdminError>((planner, changed, accounts))
         };
-        let (mut planner, accounts) = blocking(compare).await?;
+        let (mut planner, changed, accounts) = blocking(compare).await?;
         planner.check_policies(self, &changed, accounts).await?;
 
         let Planner { view, mut plan, errors, .. } = planner;

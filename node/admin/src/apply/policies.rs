@@ -5,14 +5,17 @@ use std::sync::Arc;
 
 use trow_api_admin::diff;
 use trow_api_admin::types::apply::ChangeAction;
+use trow_api_oci::trust_roots::missing_root;
 use trow_api_policy::access::check::Accounts;
 use trow_api_policy::access::{AccessPolicy, AccessRules, Caller};
 use trow_api_policy::declaration::{DeclaredPolicy, ObjectName, PolicyName};
 use trow_api_policy::replication::ReplicationPolicy;
 use trow_kubernetes::Origin;
 use trow_raft_state::{PolicyRow, StateError};
+use trow_replication::restarted_rules;
 
 use super::Applier;
+use super::manual::Override;
 use super::owner::{Owner, policy_digest};
 use super::plan::{Claim, Phase, Planner, Step};
 use crate::error::AdminError;
@@ -22,16 +25,16 @@ use crate::{access, policy};
 /// The policies whose text changes.
 pub(super) type Changed = BTreeMap<PolicyName, DeclaredPolicy>;
 
-/// The number of finished replication rules that a source remembers after it has removed them.
-const FINISHED_RULES_MAX: usize = 256;
+/// The number of earlier policies that a source remembers. Helm keeps ten revisions by default.
+const EARLIER_MAX: usize = 16;
 
 impl Planner {
     /// Claims the declared policies, and returns the changed ones.
-    pub(super) async fn compare_policies(&mut self, applier: &Applier) -> Result<Changed, AdminError> {
+    pub(super) fn compare_policies(&mut self) -> Result<Changed, AdminError> {
         let mut changed = Changed::new();
         for (name, policy) in self.input.declaration.policies.clone() {
             let is_skipped = match name {
-                PolicyName::Image => self.is_image_policy_managed((applier.image_policy.source)().await)?,
+                PolicyName::Image => self.is_image_policy_managed(self.input.image_origin.clone())?,
                 PolicyName::Replication if self.input.declaration.holds_replication => {
                     self.keep(&ObjectName::Policy(name));
                     let why =
@@ -73,11 +76,14 @@ impl Planner {
             (ObjectName::Policy(name), policy.digest(), name.current(&self.view)?);
         let Some(mut claim) = self.require_claim(&object, false)? else { return Ok(false) };
         let old = Owner::of(&self.view, &object)?.unwrap_or_default();
-        if old.overridden.is_some_and(|it| it.declared == Some(digest) && it.replacement != digest) {
-            self.claim(&object, claim, old)?;
+        let current_digest = current.as_ref().map(|row| policy_digest(&row.document));
+        if let Some(overridden) =
+            old.overridden.filter(|it| it.replaces(Some(digest), current_digest) || it.is_pending(digest))
+        {
+            let overridden = Some(Override { declared: Some(digest), ..overridden });
+            self.claim(&object, claim, Owner { overridden, ..old })?;
             return Ok(false);
         }
-        let current_digest = current.as_ref().map(|row| policy_digest(&row.document));
         let differs = current_digest != Some(digest);
         if let Some(row) = current.as_ref().filter(|_| differs && current_digest != old.applied) {
             let (revision, command) = (row.revision, name.command());
@@ -91,11 +97,10 @@ impl Planner {
         if differs {
             self.set_policy(name, current, &policy.text);
         }
-        let finished_rules = match name {
-            PolicyName::Replication => self.keep_rules_finished(&policy.text, old.finished_rules)?,
-            _ => Vec::new(),
-        };
-        self.claim(&object, claim, Owner { applied: Some(digest), finished_rules, ..Owner::default() })?;
+        let mut earlier = old.earlier;
+        earlier.extend(old.applied.filter(|applied| *applied != digest));
+        let earlier = earlier.split_off(earlier.len().saturating_sub(EARLIER_MAX));
+        self.claim(&object, claim, Owner { applied: Some(digest), earlier, ..Owner::default() })?;
         Ok(differs)
     }
 
@@ -112,42 +117,6 @@ impl Planner {
         self.step(phase, Step::SetPolicy { name, base, text: text.to_owned() });
     }
 
-    /// Finishes the rules that come back after they were finished and removed, as in a rollback. They would otherwise
-    /// copy deleted images again. Returns the rules to remember.
-    fn keep_rules_finished(
-        &mut self,
-        text: &str,
-        mut finished: Vec<(String, String)>,
-    ) -> Result<Vec<(String, String)>, StateError> {
-        let keys = |policy: ReplicationPolicy| {
-            Vec::from_iter(policy.rules.iter().map(|rule| rule.spec()).map(|spec| (spec.name, spec.identity)))
-        };
-        let is_finished = |(name, identity): &(String, String)| {
-            Ok::<_, StateError>(
-                self.view.rule(name)?.is_some_and(|row| row.is_finished && row.identity == *identity),
-            )
-        };
-        let (declared, mut returning) =
-            (keys(ReplicationPolicy::parse(text).unwrap_or_default()), Vec::new());
-        for rule in keys(ReplicationPolicy::load(&self.view)?) {
-            if !declared.contains(&rule) && !finished.contains(&rule) && is_finished(&rule)? {
-                finished.push(rule);
-            }
-        }
-        for rule in declared {
-            if finished.contains(&rule) && !is_finished(&rule)? {
-                returning.push(rule.0);
-            }
-        }
-        for rule in returning {
-            self.plan.warnings.push(format!(
-                "the rule {rule} was finished earlier, and stays finished: rename it to start over"
-            ));
-            self.step(Phase::OtherPolicies, Step::FinishRule(rule));
-        }
-        Ok(finished.split_off(finished.len().saturating_sub(FINISHED_RULES_MAX)))
-    }
-
     /// Runs the checks of `set` on the changed policies, against the `accounts` and the access policy as they will be.
     pub(super) async fn check_policies(
         &mut self,
@@ -155,11 +124,20 @@ impl Planner {
         changed: &Changed,
         accounts: Accounts,
     ) -> Result<(), AdminError> {
+        if !changed.contains_key(&PolicyName::Access) && !self.plan.changes.is_empty() {
+            self.plan.warnings.extend(access::last_administrator_warning(
+                &applier.auth,
+                &self.view,
+                &accounts,
+            )?);
+        }
         for (name, policy) in changed {
             let (metadata, text) = (applier.metadata(), &policy.text);
             let checked = match name {
                 PolicyName::Access => self.check_access(applier, policy, accounts.clone()).await,
-                PolicyName::Image => applier.image_policy.check(text).await,
+                PolicyName::Image => {
+                    applier.image_policy.check(text).await.map(|all| self.without_missing_roots(all))
+                }
                 PolicyName::Retention => retention::validate(metadata, applier.images.settings, text).await,
                 PolicyName::Replication => {
                     check_replication(applier, text, changed.get(&PolicyName::Access)).await
@@ -179,6 +157,14 @@ impl Planner {
         Ok(())
     }
 
+    /// Removes the warnings about roots that this declaration imports.
+    fn without_missing_roots(&self, mut warnings: Vec<String>) -> Vec<String> {
+        for name in self.input.declaration.trust_roots.iter().flat_map(BTreeMap::keys) {
+            warnings.retain(|warning| !warning.ends_with(&missing_root(name)));
+        }
+        warnings
+    }
+
     async fn check_access(
         &self,
         applier: &Applier,
@@ -188,7 +174,11 @@ impl Planner {
         let (caller, digest) = (&self.input.caller, policy.digest());
         let checked =
             access::validate(&applier.auth, &applier.prefixes, caller, &policy.text, Some(accounts)).await?;
-        let is_confirmed = self.input.declaration.confirmed_lockout == Some(digest);
+        // The values that a rollback returns to cannot get a confirmation any more.
+        let owner =
+            Owner::of(&self.view, &ObjectName::Policy(PolicyName::Access))?.filter(|owner| owner.is_locked);
+        let is_rollback = owner.is_some_and(|owner| owner.earlier.contains(&digest));
+        let is_confirmed = is_rollback || self.input.declaration.confirmed_lockout == Some(digest);
         match checked.lockout {
             Some(why) if !is_confirmed => Err(AdminError::Conflict(format!(
                 "{why}; add one, or set `policies.confirm.lockout` to {digest}, which leaves only the admin token"
@@ -210,5 +200,11 @@ async fn check_replication(
     let access = access.and_then(|policy| AccessPolicy::parse(&policy.text).ok());
     let access = access.map(|policy| Arc::new(AccessRules::new(policy, 0, Vec::new(), limits)));
     let policy = ReplicationPolicy::parse(text).map_err(AdminError::Policy)?;
+    if let Some(rule) = restarted_rules(&applier.metadata().local(), &policy)?.first() {
+        return Err(AdminError::Conflict(format!(
+            "the rule {rule} was finished and removed earlier, and would copy deleted images again: remove it, or rename \
+             it to start over"
+        )));
+    }
     Ok(applier.replication.check_policy(policy, access).await?)
 }

@@ -27,6 +27,17 @@ impl Planner {
         let (mut accounts, mut holders, now) = (auth.accounts()?, HashMap::new(), clock::now());
         let (declared, rules) =
             (self.input.declaration.robots.clone(), self.access_rules(auth, changes_access)?);
+        declared.iter().flatten().for_each(|(name, _)| self.keep(&ObjectName::Robot(name.clone())));
+        let select =
+            |name: &ObjectName| if let ObjectName::Robot(name) = name { Some(name.clone()) } else { None };
+        let pruned = self.prunable(("robots", declared.is_some()), select)?;
+        for (name, row) in self.view.robots()? {
+            if !declared.as_ref().is_some_and(|all| all.contains_key(&name))
+                && pruned.iter().all(|(_, it)| *it != name)
+            {
+                holders.insert(row.robot.secret.hash, name);
+            }
+        }
         for (name, robot) in declared.iter().flatten() {
             let (object, full, old) =
                 (ObjectName::Robot(name.clone()), format!("{ROBOT_PREFIX}{name}"), self.view.robot(name)?);
@@ -37,7 +48,7 @@ impl Planner {
             else {
                 continue;
             };
-            if let Some(other) = holders.insert(hash, name) {
+            if let Some(other) = holders.insert(hash, name.clone()) {
                 self.errors.push(format!(
                     "{object} has the same secret as robot/{other}: generate one for each account"
                 ));
@@ -51,6 +62,7 @@ impl Planner {
             self.plan.skipped.extend(unusable_warning(&object, &new.secret, now));
             if new.secrets_at(now).next().is_none() {
                 accounts.robots.remove(&full);
+                accounts.inactive_groups.extend(new.groups.iter().cloned());
             }
             self.claim(&object, claim, Owner { created_at: new.created_at, ..Owner::default() })?;
             if old.as_ref().is_none_or(|row| row.robot != new) {
@@ -58,9 +70,7 @@ impl Planner {
                 self.put_robot(name, old, new, changes_access, now);
             }
         }
-        let select =
-            |name: &ObjectName| if let ObjectName::Robot(name) = name { Some(name.clone()) } else { None };
-        for (object, name) in self.prunable(("robots", declared.is_some()), select)? {
+        for (object, name) in pruned {
             accounts.robots.remove(&format!("{ROBOT_PREFIX}{name}"));
             self.report(&object, ChangeAction::Deleted, Vec::new());
             self.step(Phase::ReduceRobots, Step::Command(Command::RemoveRobot { name }.into()));
@@ -119,12 +129,12 @@ fn declared_state(
     (actor, now): (&str, u64),
 ) -> Robot {
     let previous = old.filter(|_| !declared.overlap.is_zero()).and_then(|old| {
-        if old.secret.hash == hash {
-            return old.previous.clone();
-        }
-        let until =
-            (now + declared.overlap.as_millis() as u64).min(old.secret.expires_at.unwrap_or(u64::MAX));
-        Some(RobotSecret { expires_at: Some(until), ..old.secret.clone() })
+        let (secret, overlap_end) = match old.secret.hash == hash {
+            true => (old.previous.clone()?, None),
+            false => (old.secret.clone(), Some(now + declared.overlap.as_millis() as u64)),
+        };
+        let expires_at = [secret.expires_at, overlap_end, declared.expires_at].into_iter().flatten().min();
+        Some(RobotSecret { expires_at, ..secret })
     });
     Robot {
         groups: declared.groups.clone(),

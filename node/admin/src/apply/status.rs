@@ -12,24 +12,24 @@ use trow_api_admin::types::finding::Finding;
 use trow_api_admin::types::status::ClusterStatus;
 use trow_api_admin::warnings::WarningSource;
 use trow_api_oci::records::{Record, UnknownFields};
-use trow_api_policy::declaration::{ObjectName, PolicyName};
+use trow_api_policy::declaration::PolicyName;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, RecordClass, RecordKind, RecordName};
 
-use super::owner::{Owner, policy_digest};
+use super::manual::is_overridden;
 
 /// What the leader last found. The key is empty, and the default is not stored.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct DeclarationStatus {
+pub(crate) struct DeclarationStatus {
     /// Whether the values declare anything. It makes the record exist once the leader has tried to apply them.
-    pub(super) is_declared: bool,
+    pub(crate) is_declared: bool,
     /// Why the declaration is not applied.
     pub(super) error: Option<String>,
     /// What is declared but has no effect.
     pub(super) skipped: Vec<String>,
-    /// The digest of each policy in the last valid declaration, even if it is not applied.
+    /// The digest of each declared policy, even if it is not applied. Empty if the declaration is unreadable or invalid.
     pub(super) policies: BTreeMap<String, Digest>,
     #[serde(flatten)]
     pub(super) unknown: UnknownFields,
@@ -41,7 +41,7 @@ impl Record for DeclarationStatus {
 }
 
 impl DeclarationStatus {
-    pub(super) fn read(view: &View) -> Result<DeclarationStatus, StateError> {
+    pub(crate) fn read(view: &View) -> Result<DeclarationStatus, StateError> {
         Ok(DeclarationStatus::get(view, "")?.unwrap_or_default().value)
     }
 }
@@ -53,12 +53,7 @@ pub struct DeclarationHealth(pub Metadata);
 fn overridden(view: &View) -> Result<Vec<PolicyName>, StateError> {
     let mut names = Vec::new();
     for name in PolicyName::ALL {
-        let owner = Owner::of(view, &ObjectName::Policy(name))?.filter(|owner| owner.is_locked);
-        if let Some(overridden) = owner.and_then(|owner| owner.overridden)
-            && name.current(view)?.map(|row| policy_digest(&row.document)) != overridden.declared
-        {
-            names.push(name);
-        }
+        names.extend(is_overridden(view, name, None)?.then_some(name));
     }
     Ok(names)
 }

@@ -24,7 +24,7 @@ use trow_raft_types::command::HISTORY_LEVEL;
 use trow_raft_types::{Applied, Command, Outcome, Rejection, RepoName};
 
 use super::Images;
-use crate::apply::owner::ManualChange;
+use crate::apply::manual::ManualChange;
 use crate::error::AdminError;
 use crate::metadata::{Committed, accepted, commit_response, read_or_stale};
 use crate::request::{self, Request};
@@ -125,7 +125,7 @@ async fn replace(
     let text = read(r.body()).await?;
     let manual = ManualChange::check(r, PolicyName::Retention, query.is_override)?;
     let mut warnings = validate(&r.metadata, r.state.settings, &text).await?;
-    warnings.extend(manual.record(r, &text).await?);
+    warnings.extend(manual.record(r, query.revision, &text).await?);
     let applied = commit_policy(&r.metadata, r.actor(), query.revision, text).await?;
     let log_id = applied.index;
     Ok(commit_response(SetPolicyResponse { revision: log_id, converted: false, warnings, log_id }, &applied))

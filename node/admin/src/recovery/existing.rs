@@ -1,6 +1,6 @@
 //! The policies and accounts that a cluster has before a restore, which either replaces or keeps them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trow_api_admin::types::backup::ConfigurationItem;
 use trow_api_admin::types::target::Target;
@@ -18,6 +18,8 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Digest, RecordChange, RecordKind, Reference, RepoName, Robot};
 
 use super::replaced::ReplacedPolicies;
+use crate::apply::DeclarationStatus;
+use crate::apply::manual::override_outlasts_restore;
 use crate::apply::owner::Owner;
 use crate::robots::disable::keep_disabled;
 use crate::robots::scoped;
@@ -114,11 +116,18 @@ fn objects(view: &View) -> Result<Vec<(ConfigurationItem, Object)>, StateError> 
 pub(super) fn changes(backup: &View, cluster: &View, keep: Keep) -> Result<Vec<Command>, SuccessorError> {
     let (mut commands, mut replaced, mut scopes) = (Vec::new(), Vec::new(), BTreeMap::<String, i64>::new());
     let change = |change: RecordChange| Command::ChangeRecords { changes: vec![change], audit: None };
+    let mut kept = BTreeSet::new();
     let mut robots = BTreeMap::from_iter(backup.robots()?.into_iter().map(|(name, row)| (name, row.robot)));
     for (item, object) in objects(cluster)? {
+        if let Object::Policy(name, _) = object
+            && override_outlasts_restore(backup, cluster, name)?
+        {
+            continue;
+        }
         let is_kept = object.is_kept(cluster, keep)?;
         if let Some(name) = object.declared_name().filter(|_| is_kept) {
             commands.extend(copy_record(backup, cluster, Owner::KIND, &name.to_string())?.map(change));
+            kept.insert(name.to_string());
         }
         match object {
             Object::Policy(name, text) if name.current(backup)?.is_some_and(|row| row.document == text) => {}
@@ -146,6 +155,15 @@ pub(super) fn changes(backup: &View, cluster: &View, keep: Keep) -> Result<Vec<C
                 commands.push(Command::SetPins { add: vec![(repo, reference)], remove: Vec::new() });
             }
         }
+    }
+    commands.extend(copy_record(backup, cluster, DeclarationStatus::KIND, "")?.map(change));
+    if !DeclarationStatus::read(cluster)?.is_declared {
+        // The leader would otherwise prune the objects of a chart whose values this cluster never had.
+        Owner::scan(backup, |key, mut owner| {
+            if std::mem::take(&mut owner.value.is_locked) && !kept.contains(key) {
+                commands.push(change(owner.value.put(key, owner.revision)));
+            }
+        })?;
     }
     let mut disabled = Vec::new();
     DisabledSecret::scan(cluster, |key, _| disabled.push(key.to_owned()))?;

@@ -8,13 +8,13 @@ use trow_api_oci::auth::robot::DisabledSecret;
 use trow_api_oci::records::{self, Record as _, Update};
 use trow_api_policy::access::ROBOT_PREFIX;
 use trow_api_policy::access::teams::is_scoped_name;
-use trow_raft_consensus::Metadata;
-use trow_raft_state::{StateError, View};
+use trow_raft_consensus::{Metadata, blocking};
+use trow_raft_state::{RobotRow, StateError, View};
 use trow_raft_types::{Command, Outcome, Rejection, Robot, RobotSecret};
 
 use super::{ExistingName, scoped, unknown};
 use crate::error::AdminError;
-use crate::metadata::{Committed, accepted, propagate_access};
+use crate::metadata::{Committed, READ_BEFORE_WRITE_TIMEOUT, accepted, propagate_access};
 use crate::request::{Request, parsed};
 
 /// How often an account is read again because someone else has changed it.
@@ -22,39 +22,69 @@ const ATTEMPTS_MAX: usize = 8;
 
 pub(super) async fn disable(r: Request<DisableRobot>) -> Result<Committed<RobotDeletion>, AdminError> {
     let ExistingName(name) = parsed(&r.parameters()?.name)?;
-    let (name, index) = match is_scoped_name(&name) || !r.permissions.is_admin() {
-        true => scoped::disable(&r.auth, &r.permissions, &name).await?,
-        false => disable_unscoped(&r.metadata, r.actor(), &name).await.map(|index| (name, index))?,
+    let (name, (index, others)) = match is_scoped_name(&name) || !r.permissions.is_admin() {
+        true => scoped::disable(&r.auth, &r.permissions, &name)
+            .await
+            .map(|(key, index)| (key, (index, Vec::new())))?,
+        false => disable_unscoped(&r.metadata, r.actor(), &name).await.map(|done| (name, done))?,
     };
-    let warnings = Vec::from_iter(propagate_access(&r.metadata, index).await);
+    let shared = others
+        .iter()
+        .map(|other| format!("{ROBOT_PREFIX}{other} had the same secret, and now rejects it too"));
+    let warnings = shared.chain(propagate_access(&r.metadata, index).await).collect();
     tracing::info!(robot = name, index, "disabled robot account");
     let body = RobotDeletion { name: Some(format!("{ROBOT_PREFIX}{name}")), warnings, log_id: index };
     Ok(Committed { body, index })
 }
 
-async fn disable_unscoped(metadata: &Metadata, actor: &str, name: &str) -> Result<u64, AdminError> {
+/// Returns the log index of the change, and the other accounts that had one of the secrets.
+async fn disable_unscoped(
+    metadata: &Metadata,
+    actor: &str,
+    name: &str,
+) -> Result<(u64, Vec<String>), AdminError> {
     let record_secrets = |view: &View| {
-        let (mut row, mut changes) = (view.robot(name)?.ok_or_else(|| unknown(name))?, Vec::new());
-        for secret in secrets(&mut row.robot) {
+        let mut changes = Vec::new();
+        for secret in secrets(&mut view.robot(name)?.ok_or_else(|| unknown(name))?.robot) {
             let key = hex::encode(secret.hash);
             if DisabledSecret::get(view, &key)?.is_none() {
                 changes.push(
                     DisabledSecret { robot: name.to_owned(), ..DisabledSecret::default() }.put(&key, 0),
                 );
             }
-            secret.expires_at = Some(RobotSecret::DISABLED);
         }
-        Ok::<_, AdminError>(Update { changes, audit: None, result: row })
+        Ok::<_, AdminError>(Update { changes, audit: None, result: () })
     };
+    records::update(metadata, actor, record_secrets).await?;
+    let mut others = Vec::new();
+    // Another account may have one of the secrets too, for example during an overlap. The last round finds none.
     for _ in 0..ATTEMPTS_MAX {
-        let (row, _) = records::update(metadata, actor, record_secrets).await?;
-        let command = Command::PutRobot { name: name.to_owned(), base: row.revision, robot: row.robot };
-        let applied = metadata.propose(actor, command).await?;
-        if !matches!(applied.outcome, Outcome::Rejected(Rejection::RevisionDiffers { .. })) {
-            return Ok(accepted(applied)?.index);
+        let view = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?;
+        let (index, holders) = (view.applied()?, blocking(move || holders(&view)).await?);
+        if holders.is_empty() {
+            return Ok((index, others));
+        }
+        for (holder, RobotRow { revision: base, robot }) in holders {
+            let applied =
+                metadata.propose(actor, Command::PutRobot { name: holder.clone(), base, robot }).await?;
+            if !matches!(applied.outcome, Outcome::Rejected(Rejection::RevisionDiffers { .. })) {
+                accepted(applied)?;
+                others.extend((holder != name).then_some(holder));
+            }
         }
     }
     Err(AdminError::Conflict(format!("{ROBOT_PREFIX}{name} was changed concurrently: try again")))
+}
+
+/// Returns the accounts that do not yet reject a disabled secret, as they must become.
+fn holders(view: &View) -> Result<Vec<(String, RobotRow)>, StateError> {
+    let mut found = Vec::new();
+    for (name, row) in view.robots()? {
+        let mut robot = row.robot.clone();
+        keep_disabled(view, &mut robot)?;
+        found.extend((robot != row.robot).then_some((name, RobotRow { robot, ..row })));
+    }
+    Ok(found)
 }
 
 /// Disables each secret of `robot` that `view` has a record of.

@@ -98,6 +98,9 @@ impl WarningSource for TrustRoots {
                     root.age_ms / DAY
                 );
                 let action = match &*root.source {
+                    _ if root.declared_by.is_some() => {
+                        "declare a current one, or confirm that it is unchanged with `trow trust-root import`"
+                    }
                     "imported" => "import a current one with `trow trust-root import`",
                     _ => "run `trow trust-root refresh`, or import a current one",
                 };

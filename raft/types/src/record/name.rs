@@ -27,6 +27,7 @@ record_names! {
     CooldownApproval = "cooldown-approval",
     DeclarationStatus = "declaration-status",
     DisabledSecret = "disabled-secret",
+    FinishedRule = "finished-rule",
     LoginsEnded = "logins-ended",
     Owner = "owner",
     PrivateUpstream = "private-upstream",

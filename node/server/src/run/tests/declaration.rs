@@ -264,3 +264,45 @@ async fn an_image_policy_object_wins_over_the_values() {
     release.declare("image: { version: 1, mode: warn }", "[]");
     eventually("the declared policy applies", async || has_mode("warn").await).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fixing_another_error_neither_ends_an_override_nor_revives_a_rejected_one() {
+    let release = Release::new(1).await;
+    release.set_secret(1);
+    release.declare(&access("a"), ROBOT);
+    let _pods = release.start().await;
+    release.until_upload("a", 1, 202).await;
+
+    release.declare(&access("b"), &ROBOT.replace("Secret: ci", "Secret: ci, secretKey: absent"));
+    release.until_warning("declaration_failed", "has no key absent").await;
+    assert_eq!(release.admin(Method::PUT, "access?override=true&revision=1", "version: 1").await.0, 409);
+    assert_eq!(release.warning("policy_overridden").await, None);
+    release.declare(&access("b"), ROBOT);
+    release.until_upload("b", 1, 202).await;
+
+    release.declare(&format!("{}, retention: {{ typo: 1 }}", access("c")), ROBOT);
+    release.until_warning("declaration_failed", "typo").await;
+    assert_eq!(release.admin(Method::PUT, "access?override=true", "version: 1").await.0, 200);
+    release.declare(&format!("{}, retention: {{ version: 1 }}", access("c")), ROBOT);
+    eventually("the fix is applied", async || release.get("retention").await["locked"] == true).await;
+    assert!(
+        release.upload(0, "c", Some(1)).await == 403 && release.warning("policy_overridden").await.is_some()
+    );
+    release.declare(&access("d"), ROBOT);
+    release.until_upload("d", 1, 202).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_rollback_removes_the_last_administrator_without_a_confirmation() {
+    let release = Release::new(1).await;
+    release.set_secret(1);
+    release.declare(&access("a"), ROBOT);
+    let _pods = release.start().await;
+    release.until_upload("a", 1, 202).await;
+    release.declare("access: { version: 1, rules: [{ who: [robot+ci], cluster: [admin] }] }", ROBOT);
+    release.until_upload("b", 1, 202).await;
+    release.declare(&access("c"), ROBOT);
+    release.until_warning("declaration_failed", "`policies.confirm.lockout`").await;
+    release.declare(&access("a"), ROBOT);
+    release.until_upload("b", 1, 403).await;
+}
