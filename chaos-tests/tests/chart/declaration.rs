@@ -43,7 +43,7 @@ fn declaring_objects_restarts_nothing_and_opens_only_their_secrets() {
     let (plain, declared) = (render(&helm, &[]), render(&helm, &[ROBOT, ACCESS]));
     let [before, after] = [&plain, &declared].map(|objects| find(objects, "StatefulSet", "trow").unwrap());
     assert_eq!(before["spec"], after["spec"]);
-    assert_eq!(before["metadata"]["annotations"]["trow.io/declared"], Value::Null);
+    assert_eq!(before["metadata"]["annotations"]["trow.io/declared"], "none");
     assert_eq!(after["metadata"]["annotations"]["trow.io/declared"], "access,robots");
 
     let readable = |objects: &[Value]| -> Vec<Value> {

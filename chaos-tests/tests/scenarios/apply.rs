@@ -265,8 +265,11 @@ async fn a_held_rule_does_not_start_and_a_rollback_does_not_restart_a_finished_o
         git.write("replication.yaml", &format!("# Edited.\n{rule}"))?;
         git.apply(0, "", "policy/replication updated").await?;
         ensure!(git.trow.rule().await?["phase"] == "finished");
+        git.write("replication.yaml", &rule.replace("copy", "migrate"))?;
+        git.apply(1, "", "was finished earlier").await?;
+        git.write("replication.yaml", rule)?;
         git.trow.set_policy(0, "replication", "").await?;
-        git.apply(1, "", "was finished and removed earlier").await?;
+        git.apply(1, "", "was finished earlier").await?;
         git.write("replication.yaml", &rule.replace("move", "again"))?;
         git.apply(0, "", "policy/replication updated").await?;
         git.trow.done()
@@ -293,6 +296,28 @@ async fn disabling_reaches_every_account_with_the_secret_and_blocks_no_policy_ch
         git.trow.set_policy(0, "access", &format!("# By hand.\n{access}")).await?;
         git.apply(0, "", "policy/access updated").await?;
         ensure!(git.upload("a", "second").await? == 401);
+        git.trow.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_runs_leave_the_state_of_one_of_them() {
+    scenario("apply-concurrent", LIMIT, async {
+        let git = Repository::start(3).await?;
+        for (name, repo, groups) in [("base", "a", ""), ("one", "prod", ""), ("other", "a", "g")] {
+            let policy =
+                format!("{{ version: 1, rules: [{{ who: ['group:g'], can: [push], repos: [{repo}] }}] }}");
+            let robots = robot(&format!("groups: [{groups}], secretFile: first"));
+            git.write(name, &format!("{robots}\npolicies: {{ access: {policy} }}"))?;
+        }
+        let apply =
+            async |name| git.trow.expect_exit(0, &format!("apply {}", git.dir.join(name).display())).await;
+        for _ in 0..12 {
+            apply("base").await?;
+            tokio::try_join!(apply("one"), apply("other"))?;
+            ensure!(git.upload("prod", "first").await? == 403);
+        }
         git.trow.done()
     })
     .await;

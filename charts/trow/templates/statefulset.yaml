@@ -7,7 +7,7 @@ metadata:
   name: {{ include "trow.name" . }}
   namespace: {{ .Release.Namespace }}
   {{- /* Tells a new cluster to wait for its access policy. It is not in the Pod template, where a change would restart the nodes. */}}
-  {{- $declared := dict "trow.io/declared" (include "trow.declared" . | default nil) }}
+  {{- $declared := dict "trow.io/declared" (include "trow.declared" . | default (ternary "none" nil .Values.kubernetes.enabled)) }}
   {{- include "trow.metadata" (dict "root" . "annotations" $declared) | nindent 2 }}
 spec:
   replicas: {{ required "replicas: required, because Kubernetes would default to 1 and scale the cluster down" .Values.replicas }}

@@ -8,6 +8,7 @@
 
 mod chart;
 mod execute;
+mod lease;
 pub(crate) mod manual;
 pub(crate) mod owner;
 mod pins;
@@ -59,6 +60,7 @@ pub struct Applier {
 }
 
 /// A declaration with everything that it refers to.
+#[derive(Clone)]
 struct Input {
     declaration: Declaration,
     /// The content of each robot account's secret file or Secret.
@@ -107,16 +109,16 @@ async fn apply(r: Request<ApplyDeclaration, Applier>) -> Result<ApplyResponse, A
     let (caller, actor) = (r.permissions.clone(), r.actor().to_owned());
     let image_origin = r.state.image_origin(&declaration).await;
     let input = Input { declaration, secrets, root_files: trust_roots, image_origin, prune, caller, actor };
-    let mut plan = r.state.plan(input).await?;
-    if !dry_run {
+    let plan = if dry_run {
+        r.state.plan(input).await?
+    } else {
         // A client that disconnects must not leave accounts without their new groups, perhaps its own.
-        let (applier, actor) = (r.state.clone(), r.actor().to_owned());
-        let execute = async move { applier.execute(&mut plan, &actor, &|| true).await.map(|()| plan) };
-        let task = tokio::spawn(Origin::current().unwrap_or_default().scope(execute));
-        plan = task
-            .await
-            .map_err(|why| AdminError::Unavailable(format!("the changes were interrupted: {why}")))??;
-    }
+        let applier = r.state.clone();
+        let run = async move { applier.apply(input, &|| true).await };
+        let task = tokio::spawn(Origin::current().unwrap_or_default().scope(run));
+        task.await
+            .map_err(|why| AdminError::Unavailable(format!("the changes were interrupted: {why}")))??
+    };
     Ok(ApplyResponse {
         source,
         dry_run,

@@ -270,8 +270,10 @@ fn document(view: &View, auth: &Auth, name: &str, robot: &Robot) -> Result<Robot
         .filter_map(|secret| Some((secret.recipient.clone()?, *secret == robot.secret)));
     let lost_permission =
         |recipient: &Permissions| (!recipient.is_admin()).then_some("is no longer an administrator");
-    let (owner, disabled) =
-        (Owner::of(view, &ObjectName::Robot(name.to_owned()))?, robot.secret.is_disabled());
+    let (owner, disabled) = (
+        Owner::of(view, &ObjectName::Robot(name.to_owned()))?.filter(Owner::is_active),
+        robot.secret.is_disabled(),
+    );
     Ok(RobotAccount {
         disabled,
         locked: owner.as_ref().is_some_and(|owner| owner.is_locked),

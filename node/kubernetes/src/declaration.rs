@@ -13,7 +13,8 @@ use tokio::sync::Notify;
 use super::watcher::WatchUpdate;
 use super::{ApiError, Kubernetes};
 
-/// The StatefulSet's annotation that lists what the values declare. Unlike a setting, it changes without a restart.
+/// The StatefulSet's annotation that lists what the values declare, or is `none`. Unlike a setting, it changes without
+/// a restart.
 const ANNOTATION: &str = "trow.io/declared";
 /// The delay before a failed watch is started again.
 const RETRY: Duration = Duration::from_secs(10);
@@ -21,6 +22,8 @@ const RETRY: Duration = Duration::from_secs(10);
 /// What the chart's values declare, according to the StatefulSet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Declared {
+    /// Whether the chart renders the ConfigMap. Earlier charts do not.
+    pub has_config_map: bool,
     /// Whether they declare anything.
     pub anything: bool,
     /// Whether they declare the access policy.
@@ -32,7 +35,8 @@ impl Declared {
         let list = set.metadata.annotations.as_ref().and_then(|all| all.get(ANNOTATION));
         let list = list.map_or("", |list| list.trim());
         Declared {
-            anything: !list.is_empty(),
+            has_config_map: !list.is_empty(),
+            anything: !["", "none"].contains(&list),
             access_policy: list.split(',').any(|it| it.trim() == "access"),
         }
     }

@@ -44,7 +44,7 @@ use trow_raft_types::{Reference, RepoName};
 use context::Context;
 pub use context::{DiskSpace, ReplicationParts};
 pub use error::RequestError;
-pub use finished::restarted_rules;
+pub use finished::{remember_finished, restarted_rules};
 pub use status::status;
 
 /// A node's part in replication. Cheap to clone.

@@ -88,7 +88,7 @@ impl Replication {
         let (before, is_shared) = (self.0.policy(&view)?.1, view.level()? >= SHARED_RECORD_LEVEL);
         let (old_owners, owners) = (Owners::of(&view, &before)?, Owners::of(&view, policy)?);
         if view.level()? >= RECORDS_LEVEL {
-            effects.finished = finished::remember(&view, &before, policy)?;
+            effects.finished = finished::remember_finished(&view, &before, policy)?;
         }
         for rule in &policy.rules {
             effects

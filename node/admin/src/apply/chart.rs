@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use trow_api_admin::text::truncate;
 use trow_api_oci::records::{self, Record as _, Stored, Update};
 use trow_api_policy::access::Caller;
@@ -22,6 +22,7 @@ use trow_raft_types::command::SYSTEM;
 use trow_raft_types::limits::RECORD_CHANGES_MAX;
 use trow_raft_types::{Command, Digest};
 
+use super::manual::bind_overrides;
 use super::owner::{Owner, policy_digest};
 use super::plan::Plan;
 use super::status::DeclarationStatus;
@@ -197,14 +198,26 @@ impl Controller<'_> {
     /// Applies the declaration repeatedly, until the term ends or the chart manages nothing.
     async fn run(&mut self, changed: &Notify, locks: &mut LockCache) {
         let metadata = self.applier.metadata();
+        let owners_revision = || metadata.local().record_summary(Owner::KIND).map(|it| it.revision).ok();
         while self.is_leader() {
+            let owners = owners_revision();
             let is_restoring = metadata.local().is_restoring().unwrap_or(true);
             let pause = if is_restoring { RETRY } else { self.sync().await };
             if self.is_declared() != Some(true) && !locks.has_work(metadata.local()).await.unwrap_or_default()
             {
                 return;
             }
-            let _ = timeout(pause, changed.notified()).await;
+            // A new override changes the record of its policy's owner.
+            let overridden = async {
+                while owners_revision() == owners {
+                    sleep(RETRY / 5).await;
+                }
+            };
+            tokio::select! {
+                () = sleep(pause) => {}
+                () = changed.notified() => {}
+                () = overridden => {}
+            }
         }
     }
 
@@ -235,10 +248,12 @@ impl Controller<'_> {
     async fn apply(&mut self) -> Result<Plan, Failure> {
         let (applier, name) = (self.applier, self.objects.display_name());
         self.policies.clear();
+        let (before, has_config_map) =
+            (applier.metadata().local(), self.objects.declared().map(|it| it.has_config_map));
         let text = match self.objects.read().await {
             Ok(text) => text,
             // An earlier chart has neither the annotation, nor the ConfigMap and the permission to read it.
-            Err(ApiError::Rejected { code: 403 | 404, .. }) if self.is_declared() == Some(false) => {
+            Err(ApiError::Rejected { code: 403 | 404, .. }) if has_config_map == Some(false) => {
                 return Ok(applier.unlock().await.map(|()| Plan::default())?);
             }
             Err(error) => return Err(Failure::Transient(format!("failed to read {name}: {error}"))),
@@ -248,6 +263,7 @@ impl Controller<'_> {
         let declaration = declaration.map_err(|errors| Failure::Rejected(errors.to_string()))?;
         self.policies =
             declaration.policies.iter().map(|(name, it)| (name.to_string(), it.digest())).collect();
+        self.bind_overrides(before).await?;
         let image_origin = self.confirmed(applier.image_origin(&declaration).await);
         let secrets = self.read_secrets(&declaration).await?;
         // Whoever can write the ConfigMap is an administrator.
@@ -261,21 +277,28 @@ impl Controller<'_> {
             caller,
             actor: name.clone(),
         };
-        let mut plan = applier.plan(input).await?;
-        let result = applier.execute(&mut plan, &name, &|| self.is_leader()).await;
-        result.map(|()| plan).map_err(|error| Failure::Transient(error.to_string()))
+        Ok(applier.apply(input, &|| self.is_leader()).await?)
+    }
+
+    /// Ties the overrides that existed `before` the ConfigMap was read to its policies.
+    async fn bind_overrides(&self, before: View) -> Result<(), AdminError> {
+        let changes = bind_overrides(&before, &self.policies)?;
+        drop(before);
+        if !changes.is_empty() {
+            // It is rejected if an override was replaced meanwhile, which causes another round.
+            self.applier.metadata().propose(SYSTEM, Command::ChangeRecords { changes, audit: None }).await?;
+        }
+        Ok(())
     }
 
     /// Treats an `ImagePolicy` as deleted only after it has been missing for a while, because one 404 is no proof.
     fn confirmed(&mut self, origin: Origin) -> Origin {
-        match (&origin, &mut self.image_policy) {
-            (Origin::Object { .. }, seen) => *seen = Some((origin.clone(), None)),
-            (Origin::Commands, Some((object, missing_since))) => {
-                if missing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE {
-                    return object.clone();
-                }
-            }
-            _ => {}
+        if matches!(origin, Origin::Object { .. }) {
+            self.image_policy = Some((origin.clone(), None));
+        } else if let (Origin::Commands, Some((object, missing_since))) = (&origin, &mut self.image_policy)
+            && missing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE
+        {
+            return object.clone();
         }
         origin
     }

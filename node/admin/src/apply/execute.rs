@@ -8,12 +8,16 @@ use trow_api_policy::replication::ReplicationPolicy;
 use trow_raft_types::limits::RECORD_CHANGES_MAX;
 use trow_raft_types::{Command, Outcome, Rejection};
 
-use super::Applier;
+use super::lease::busy;
 use super::plan::{Phase, Plan, Step};
+use super::{Applier, Input};
 use crate::error::AdminError;
 use crate::images::retention;
 use crate::metadata::{accepted, propagate_access};
 use crate::{access, policy};
+
+/// How often the changes are planned again because another run came first.
+const ATTEMPTS_MAX: usize = 16;
 
 /// The revisions that earlier steps have given to robot accounts and to the records of owners.
 #[derive(Default)]
@@ -23,8 +27,33 @@ struct Revisions {
 }
 
 impl Applier {
-    /// Commits the steps of `plan` in order, for as long as `may_continue`, and adds to its warnings.
-    pub(super) async fn execute(
+    /// Plans and commits the changes, for as long as `may_continue`.
+    pub(super) async fn apply(
+        &self,
+        input: Input,
+        may_continue: &(dyn Fn() -> bool + Sync),
+    ) -> Result<Plan, AdminError> {
+        let metadata = self.metadata();
+        for _ in 0..ATTEMPTS_MAX {
+            let mut plan = self.plan(input.clone()).await?;
+            if plan.steps.is_empty() {
+                return Ok(plan);
+            }
+            if !plan.lease.hold(metadata).await? {
+                continue;
+            }
+            let result = self.execute(&mut plan, &input.actor, may_continue).await;
+            plan.lease.release(metadata).await;
+            result?;
+            let index = *metadata.applied().borrow();
+            plan.warnings.extend(propagate_access(metadata, index).await);
+            tracing::info!(by = input.actor, changes = plan.changes.len(), index, "applied declaration");
+            return Ok(plan);
+        }
+        Err(busy())
+    }
+
+    async fn execute(
         &self,
         plan: &mut Plan,
         actor: &str,
@@ -33,16 +62,13 @@ impl Applier {
         let (steps, mut revisions) = (batched(std::mem::take(&mut plan.steps)), Revisions::default());
         let count = steps.len();
         for (done, step) in steps.into_iter().enumerate() {
-            let result = match may_continue() {
-                true => self.commit(step, actor, &mut revisions).await,
-                false => Err(AdminError::Unavailable("this node is no longer the leader".to_owned())),
+            let result = match plan.lease.hold(self.metadata()).await {
+                Ok(true) if may_continue() => self.commit(step, actor, &mut revisions).await,
+                Ok(true) => Err(AdminError::Unavailable("this node is no longer the leader".to_owned())),
+                Ok(false) => Err(busy()),
+                Err(error) => Err(error),
             };
-            result.map_err(|error| interrupted(error, done, count))?;
-        }
-        if count > 0 {
-            let index = *self.metadata().applied().borrow();
-            plan.warnings.extend(propagate_access(self.metadata(), index).await);
-            tracing::info!(by = actor, changes = plan.changes.len(), index, "applied declaration");
+            result.map_err(|error| interrupted(&error, done, count))?;
         }
         Ok(())
     }
@@ -125,11 +151,8 @@ fn batched(steps: Vec<(Phase, Step)>) -> Vec<Step> {
     merged.into_iter().map(|(_, step)| step).collect()
 }
 
-fn interrupted(error: AdminError, done: usize, count: usize) -> AdminError {
-    let why =
-        format!("stopped after {done} of {count} steps: {error}. Applying the declaration again is safe");
-    match error {
-        AdminError::Unavailable(_) | AdminError::State(_) => AdminError::Unavailable(why),
-        _ => AdminError::Conflict(why),
-    }
+fn interrupted(error: &AdminError, done: usize, count: usize) -> AdminError {
+    AdminError::Unavailable(format!(
+        "stopped after {done} of {count} steps: {error}. Applying the declaration again is safe"
+    ))
 }

@@ -1,12 +1,17 @@
 //! Changes by hand to declared policies, and overrides of the chart's.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 use trow_api_admin::audit::record::kind;
 use trow_api_oci::records::{self, Record as _, Stored, Update};
 use trow_api_policy::access::Caller;
 use trow_api_policy::declaration::{ObjectName, PolicyName};
+use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{Digest, RecordAudit, clock};
+use trow_raft_types::{Digest, RecordAudit, RecordChange, clock};
 
 use super::owner::{Owner, current_digest, drift_warning, policy_digest};
 use super::status::DeclarationStatus;
@@ -15,16 +20,18 @@ use crate::request::Request;
 
 /// How long the leader waits for the policy of an override that is recorded, in milliseconds.
 const PENDING: u64 = 30_000;
+/// How long an override waits for the leader. It takes effect in any case.
+const BIND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A policy that the admin token sets in place of the declared one. It is recorded before that policy is set.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Override {
-    /// The digest of the declared policy. `None` until the leader can read the declaration.
+    /// The digest of the declared policy. `None` until the leader has read a valid declaration after the override.
     pub(super) declared: Option<Digest>,
-    pub(super) replacement: Digest,
+    replacement: Digest,
     /// The replacement of an earlier override, which stays in effect if this one is never set.
-    pub(super) previous: Option<Digest>,
-    pub(super) at: u64,
+    previous: Option<Digest>,
+    at: u64,
 }
 
 impl Override {
@@ -46,15 +53,12 @@ impl Override {
     }
 }
 
-/// Returns whether an override in `view` is in effect against the declared policy with this digest, or against its own.
-pub(super) fn is_overridden(
-    view: &View,
-    name: PolicyName,
-    declared: Option<Digest>,
-) -> Result<bool, StateError> {
+/// Returns the digest of the declared policy, if an override of it is in effect.
+pub(crate) fn overridden_digest(view: &View, name: PolicyName) -> Result<Option<Digest>, StateError> {
     let owner = Owner::of(view, &ObjectName::Policy(name))?.filter(|owner| owner.is_locked);
-    let Some(overridden) = owner.and_then(|owner| owner.overridden) else { return Ok(false) };
-    Ok(overridden.replaces(declared.or(overridden.declared), current_digest(view, name)?))
+    let Some(Owner { overridden: Some(overridden), applied, .. }) = owner else { return Ok(None) };
+    let (declared, current) = (overridden.declared.or(applied), current_digest(view, name)?);
+    Ok(declared.filter(|_| overridden.replaces(declared, current)))
 }
 
 /// Returns whether a restore must keep the `backup`'s override, because the `cluster` has the same declaration.
@@ -63,9 +67,32 @@ pub(crate) fn override_outlasts_restore(
     cluster: &View,
     name: PolicyName,
 ) -> Result<bool, StateError> {
-    let is_declared = Owner::of(cluster, &ObjectName::Policy(name))?.is_some_and(|owner| owner.is_locked);
-    let declared = DeclarationStatus::read(cluster)?.policies.get(name.as_str()).copied();
-    Ok(is_declared && !is_overridden(cluster, name, None)? && is_overridden(backup, name, declared)?)
+    let Some(owner) = Owner::of(cluster, &ObjectName::Policy(name))?.filter(|owner| owner.is_locked) else {
+        return Ok(false);
+    };
+    let declared = DeclarationStatus::read(cluster)?.policies.get(name.as_str()).copied().or(owner.applied);
+    Ok(declared.is_some()
+        && overridden_digest(backup, name)? == declared
+        && overridden_digest(cluster, name)?.is_none())
+}
+
+/// Returns the changes that tie each new override in `view` to the `declared` digests, which were read after it.
+pub(super) fn bind_overrides(
+    view: &View,
+    declared: &BTreeMap<String, Digest>,
+) -> Result<Vec<RecordChange>, StateError> {
+    let mut changes = Vec::new();
+    for name in PolicyName::ALL {
+        let key = ObjectName::Policy(name).to_string();
+        if let Some(Stored { revision, value: mut owner }) = Owner::get(view, &key)?
+            && let Some(Override { declared: unbound @ None, .. }) = &mut owner.overridden
+            && let Some(digest) = declared.get(name.as_str())
+        {
+            *unbound = Some(*digest);
+            changes.push(owner.put(&key, revision));
+        }
+    }
+    Ok(changes)
 }
 
 /// The permission to set a policy by hand.
@@ -106,7 +133,8 @@ impl ManualChange {
             (self.name, ObjectName::Policy(self.name), policy_digest(text.as_bytes()));
         let Some(owner) = self.owner else { return Ok(None) };
         if !owner.is_locked {
-            return Ok((owner.applied != Some(replacement)).then(|| drift_warning(&object, &owner.source)));
+            return Ok((owner.applied != Some(replacement) && owner.is_active())
+                .then(|| drift_warning(&object, &owner.source)));
         }
         let key = object.to_string();
         let plan = |view: &View| {
@@ -117,24 +145,30 @@ impl ManualChange {
             else {
                 return Ok::<_, AdminError>(Update { changes: Vec::new(), audit: None, result: false });
             };
-            // A newer declaration may be waiting for an error to be fixed. It must not end the override later.
-            let status = DeclarationStatus::read(view)?;
-            let declared = status
-                .policies
-                .get(name.as_str())
-                .copied()
-                .or(value.applied.filter(|_| status.error.is_none()));
-            let previous = if is_overridden(view, name, None)? { current_digest(view, name)? } else { None };
+            let previous = overridden_digest(view, name)?.and(current_digest(view, name)?);
+            let differs = value.applied != Some(replacement);
+            // The values may have changed without being applied yet, so only the leader knows what is overridden.
             let owner = Owner {
-                overridden: Some(Override { declared, replacement, previous, at: clock::now() }),
+                overridden: Some(Override { declared: None, replacement, previous, at: clock::now() }),
                 ..value
             };
-            let differs = declared != Some(replacement);
             let audit = differs.then(|| RecordAudit::new(kind::ADMIN, &key, "overridden"));
             Ok(Update { changes: vec![owner.put(&key, revision)], audit, result: differs })
         };
         let (differs, _) = records::update(&r.metadata, r.actor(), plan).await?;
+        if differs {
+            wait_until_bound(&r.metadata, &key).await;
+        }
         Ok(differs
             .then(|| format!("this overrides the chart's values until `{}` changes in them", object.field())))
     }
+}
+
+/// Waits briefly for the leader to tie an override to its declaration, so that any later change of the values ends it.
+async fn wait_until_bound(metadata: &Metadata, key: &str) {
+    let is_unbound = || {
+        let owner = Owner::get(&metadata.local(), key).ok().flatten();
+        owner.and_then(|owner| owner.value.overridden).is_some_and(|overridden| overridden.declared.is_none())
+    };
+    let _ = timeout(BIND_TIMEOUT, metadata.applied().wait_for(|_| !is_unbound())).await;
 }

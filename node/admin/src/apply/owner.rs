@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use trow_api_admin::types::policy::PolicyResponse;
 use trow_api_oci::records::{Record, Stored, UnknownFields};
 use trow_api_oci::trust_roots::StoredRoot;
-use trow_api_policy::declaration::{ObjectName, PolicyName, normalized};
+use trow_api_policy::declaration::{CHART, ObjectName, PolicyName, normalized};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, RecordChange, RecordClass, RecordKind, RecordName};
 
@@ -54,6 +54,11 @@ impl Owner {
         Ok(is_current.then_some(owner))
     }
 
+    /// Returns whether the source still declares the object. The chart does so only while it is locked.
+    pub(crate) fn is_active(&self) -> bool {
+        self.is_locked || self.source != CHART
+    }
+
     /// Returns the change that keeps the source of an object that is stored again at `created_at`, if it has one.
     pub(crate) fn renew(
         view: &View,
@@ -95,7 +100,7 @@ pub(super) fn current_digest(view: &View, name: PolicyName) -> Result<Option<Dig
 pub(crate) fn check_unlocked(view: &View, name: &ObjectName) -> Result<Option<String>, AdminError> {
     match Owner::of(view, name)? {
         Some(owner) if owner.is_locked => Err(AdminError::Conflict(Owner::locked_message(name))),
-        owner => Ok(owner.map(|owner| owner.source)),
+        owner => Ok(owner.filter(Owner::is_active).map(|owner| owner.source)),
     }
 }
 
@@ -110,7 +115,7 @@ pub(crate) fn describe(
     name: PolicyName,
     policy: PolicyResponse,
 ) -> Result<PolicyResponse, StateError> {
-    let owner = Owner::of(view, &ObjectName::Policy(name))?;
+    let owner = Owner::of(view, &ObjectName::Policy(name))?.filter(Owner::is_active);
     let locked = owner.as_ref().is_some_and(|owner| owner.is_locked);
     Ok(PolicyResponse { source: owner.map(|owner| owner.source), locked, ..policy })
 }

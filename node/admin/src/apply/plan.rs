@@ -12,10 +12,10 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::command::RECORDS_LEVEL;
 use trow_raft_types::{Command, RecordAudit, RecordChange, Rejection, Robot};
 
+use super::lease::Lease;
 use super::owner::Owner;
 use super::{Applier, Input};
 use crate::error::AdminError;
-use crate::metadata::READ_BEFORE_WRITE_TIMEOUT;
 
 /// The order of the steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,6 +60,7 @@ pub(super) enum Step {
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) steps: Vec<(Phase, Step)>,
+    pub(super) lease: Lease,
     pub(super) changes: Vec<ObjectChange>,
     /// Warnings about the changes.
     pub(super) warnings: Vec<String>,
@@ -89,9 +90,14 @@ pub(super) enum Claim {
 impl Applier {
     /// Plans the changes from the current metadata.
     pub(super) async fn plan(&self, input: Input) -> Result<Plan, AdminError> {
-        let view = self.metadata().read(READ_BEFORE_WRITE_TIMEOUT).await?;
-        let mut planner =
-            Planner { view, input, plan: Plan::default(), errors: Vec::new(), kept: BTreeSet::new() };
+        let (view, lease) = Lease::wait(self.metadata()).await?;
+        let mut planner = Planner {
+            view,
+            input,
+            plan: Plan { lease, ..Plan::default() },
+            errors: Vec::new(),
+            kept: BTreeSet::new(),
+        };
         let (auth, metadata) = (self.auth.clone(), self.metadata().clone());
         let compare = move || {
             let changed = planner.compare_policies()?;
@@ -141,6 +147,12 @@ impl Planner {
         let origin = match Owner::of(&self.view, name)? {
             Some(owner) if owner.source == declaration.source => return Ok(Ok(Claim::Own)),
             Some(owner) if owner.is_locked => return Ok(Err(Owner::locked_message(name))),
+            // A node of an earlier version ignores the lock, and has replaced the object.
+            None if declaration.is_chart()
+                && Owner::get(&self.view, &name.to_string())?.is_some_and(|it| it.value.is_locked) =>
+            {
+                return Ok(Ok(Claim::Own));
+            }
             Some(owner) => format!("belongs to the source {}", owner.source),
             None if exists => "was made by hand".to_owned(),
             None => return Ok(Ok(Claim::Own)),

@@ -15,7 +15,6 @@ use trow_raft_state::{PolicyRow, StateError};
 use trow_replication::restarted_rules;
 
 use super::Applier;
-use super::manual::Override;
 use super::owner::{Owner, policy_digest};
 use super::plan::{Claim, Phase, Planner, Step};
 use crate::error::AdminError;
@@ -77,11 +76,11 @@ impl Planner {
         let Some(mut claim) = self.require_claim(&object, false)? else { return Ok(false) };
         let old = Owner::of(&self.view, &object)?.unwrap_or_default();
         let current_digest = current.as_ref().map(|row| policy_digest(&row.document));
-        if let Some(overridden) =
-            old.overridden.filter(|it| it.replaces(Some(digest), current_digest) || it.is_pending(digest))
-        {
-            let overridden = Some(Override { declared: Some(digest), ..overridden });
-            self.claim(&object, claim, Owner { overridden, ..old })?;
+        let is_overridden = old
+            .overridden
+            .is_some_and(|it| it.replaces(Some(digest), current_digest) || it.is_pending(digest));
+        if is_overridden && self.input.declaration.is_chart() {
+            self.claim(&object, claim, old)?;
             return Ok(false);
         }
         let differs = current_digest != Some(digest);
@@ -202,7 +201,7 @@ async fn check_replication(
     let policy = ReplicationPolicy::parse(text).map_err(AdminError::Policy)?;
     if let Some(rule) = restarted_rules(&applier.metadata().local(), &policy)?.first() {
         return Err(AdminError::Conflict(format!(
-            "the rule {rule} was finished and removed earlier, and would copy deleted images again: remove it, or rename \
+            "the rule {rule} was finished earlier, and would copy deleted images again: remove it, or rename \
              it to start over"
         )));
     }

@@ -17,7 +17,7 @@ use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, RecordClass, RecordKind, RecordName};
 
-use super::manual::is_overridden;
+use super::manual::overridden_digest;
 
 /// What the leader last found. The key is empty, and the default is not stored.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -53,7 +53,7 @@ pub struct DeclarationHealth(pub Metadata);
 fn overridden(view: &View) -> Result<Vec<PolicyName>, StateError> {
     let mut names = Vec::new();
     for name in PolicyName::ALL {
-        names.extend(is_overridden(view, name, None)?.then_some(name));
+        names.extend(overridden_digest(view, name)?.map(|_| name));
     }
     Ok(names)
 }

@@ -16,10 +16,11 @@ use trow_api_spec::{UpstreamImage, UpstreamName};
 use trow_raft_consensus::metadata::SuccessorError;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Digest, RecordChange, RecordKind, Reference, RepoName, Robot};
+use trow_replication::remember_finished;
 
 use super::replaced::ReplacedPolicies;
 use crate::apply::DeclarationStatus;
-use crate::apply::manual::override_outlasts_restore;
+use crate::apply::manual::{overridden_digest, override_outlasts_restore};
 use crate::apply::owner::Owner;
 use crate::robots::disable::keep_disabled;
 use crate::robots::scoped;
@@ -116,15 +117,20 @@ fn objects(view: &View) -> Result<Vec<(ConfigurationItem, Object)>, StateError> 
 pub(super) fn changes(backup: &View, cluster: &View, keep: Keep) -> Result<Vec<Command>, SuccessorError> {
     let (mut commands, mut replaced, mut scopes) = (Vec::new(), Vec::new(), BTreeMap::<String, i64>::new());
     let change = |change: RecordChange| Command::ChangeRecords { changes: vec![change], audit: None };
-    let mut kept = BTreeSet::new();
+    let (mut kept, mut overrides) = (BTreeSet::new(), Vec::new());
     let mut robots = BTreeMap::from_iter(backup.robots()?.into_iter().map(|(name, row)| (name, row.robot)));
     for (item, object) in objects(cluster)? {
-        if let Object::Policy(name, _) = object
-            && override_outlasts_restore(backup, cluster, name)?
-        {
-            continue;
-        }
         let is_kept = object.is_kept(cluster, keep)?;
+        if let Object::Policy(name, _) = object {
+            if override_outlasts_restore(backup, cluster, name)? {
+                continue;
+            }
+            overrides.extend(overridden_digest(backup, name)?.filter(|_| is_kept).map(|_| name.to_string()));
+            if is_kept && name == PolicyName::Replication {
+                let [old, new] = [backup, cluster].map(ReplicationPolicy::load);
+                commands.extend(remember_finished(backup, &old?, &new?)?.into_iter().map(change));
+            }
+        }
         if let Some(name) = object.declared_name().filter(|_| is_kept) {
             commands.extend(copy_record(backup, cluster, Owner::KIND, &name.to_string())?.map(change));
             kept.insert(name.to_string());
@@ -182,7 +188,9 @@ pub(super) fn changes(backup: &View, cluster: &View, keep: Keep) -> Result<Vec<C
             scoped::count(backup, &[scope], added).map_err(|why| SuccessorError::Keep(why.to_string()))?;
         commands.extend(counted.into_iter().map(change));
     }
-    commands.extend((!replaced.is_empty()).then(|| change(ReplacedPolicies::now(replaced).put("", 0))));
+    if !replaced.is_empty() || !overrides.is_empty() {
+        commands.push(change(ReplacedPolicies::now(replaced, overrides).put("", 0)));
+    }
     Ok(commands)
 }
 

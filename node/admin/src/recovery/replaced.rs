@@ -18,6 +18,8 @@ const NOTICE: u64 = 7 * 24 * 3_600_000;
 pub(super) struct ReplacedPolicies {
     /// Their names, as in a declaration.
     names: Vec<String>,
+    /// The policies that were overridden in the backup, and that this cluster declares differently.
+    overrides: Vec<String>,
     /// The time of the restore, in Unix milliseconds.
     at: u64,
     #[serde(flatten)]
@@ -30,8 +32,8 @@ impl Record for ReplacedPolicies {
 }
 
 impl ReplacedPolicies {
-    pub(super) fn now(names: Vec<String>) -> ReplacedPolicies {
-        ReplacedPolicies { names, at: clock::now(), ..ReplacedPolicies::default() }
+    pub(super) fn now(names: Vec<String>, overrides: Vec<String>) -> ReplacedPolicies {
+        ReplacedPolicies { names, overrides, at: clock::now(), ..ReplacedPolicies::default() }
     }
 }
 
@@ -44,6 +46,15 @@ impl WarningSource for ReplacedPolicyWarnings {
         let (mut warnings, is_recent) = (Vec::new(), clock::now().saturating_sub(value.at) < NOTICE);
         for policy in PolicyName::ALL {
             let (name, command) = (policy.as_str(), policy.command());
+            let is_unchanged = policy.current(view)?.is_none_or(|row| row.revision <= revision);
+            if is_recent && is_unchanged && value.overrides.iter().any(|dropped| dropped == name) {
+                let text = format!(
+                    "the backup had an override of the {name} policy, and the restore kept this cluster's policy instead"
+                );
+                let action =
+                    format!("check `trow {command} history`, and repeat the override if you still need it");
+                warnings.push(Finding::warning("policy_replaced", text, action));
+            }
             if !is_recent || !value.names.iter().any(|replaced| replaced == name) {
                 continue;
             }

@@ -21,6 +21,7 @@ macro_rules! record_names {
 }
 
 record_names! {
+    ApplyLease = "apply-lease",
     CacheInUse = "cache-in-use",
     CacheMovedTag = "cache-moved-tag",
     Cooldown = "cooldown",

@@ -49,7 +49,7 @@ impl Release {
         );
         let names = ["access", "image", "retention"].into_iter().filter(|name| policies.contains(name));
         let names = names.chain((robots != "[]").then_some("robots")).collect::<Vec<_>>().join(",");
-        self.api.annotate("trow.io/declared", Some(&*names).filter(|names| !names.is_empty()));
+        self.api.annotate("trow.io/declared", Some(if names.is_empty() { "none" } else { &names }));
     }
 
     /// Stores the robot account's secret, and changes the ConfigMap so that the leader notices immediately.
@@ -174,6 +174,11 @@ async fn declared_objects_are_locked_until_the_values_drop_them() {
     release.api.delete(CONFIG_MAP);
     release.until_warning("declaration_failed", "failed to read ConfigMap apps/trow-policies").await;
     assert_eq!(release.upload(0, "a", Some(1)).await, 202, "a missing ConfigMap deletes nothing");
+
+    release.api.annotate("trow.io/declared", Some("none"));
+    let reads = release.api.reads(CONFIG_MAP);
+    eventually("it is read again", async || release.api.reads(CONFIG_MAP) > reads).await;
+    assert_eq!(release.get("robots").await["robots"][0]["locked"], true);
 
     // An earlier chart has no annotation.
     release.api.annotate("trow.io/declared", None);
@@ -305,4 +310,21 @@ async fn only_a_rollback_removes_the_last_administrator_without_a_confirmation()
     release.until_warning("declaration_failed", "`policies.confirm.lockout`").await;
     release.declare(&access("a"), ROBOT);
     release.until_upload("b", 1, 403).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_override_outlasts_a_change_that_was_declared_just_before_it() {
+    let release = Release::new(1).await;
+    release.set_secret(1);
+    release.declare(&access("a"), ROBOT);
+    let _pods = release.start().await;
+    release.until_upload("a", 1, 202).await;
+    release.api.delete(ROBOT_SECRET);
+    release.declare(&format!("{}, retention: {{ version: 1 }}", access("b")), ROBOT);
+    assert_eq!(release.admin(Method::PUT, "access?override=true", "version: 1").await.0, 200);
+    release.set_secret(1);
+    eventually("the rest is applied", async || release.get("retention").await["revision"].is_u64()).await;
+    assert!(
+        release.upload(0, "b", Some(1)).await == 403 && release.warning("policy_overridden").await.is_some()
+    );
 }
