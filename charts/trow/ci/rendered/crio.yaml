@@ -684,6 +684,8 @@ metadata:
     app.kubernetes.io/version: 1.0.0
     helm.sh/chart: trow-1.0.0
     trow.io/namespace: trow
+  annotations:
+    trow.io/declared: none
 spec:
   replicas: 3
   serviceName: trow-peers

@@ -662,6 +662,7 @@ metadata:
     trow.io/namespace: trow
   annotations:
     example.com/owner: platform
+    trow.io/declared: none
 spec:
   replicas: 3
   serviceName: trow-peers
