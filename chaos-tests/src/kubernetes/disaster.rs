@@ -18,7 +18,8 @@ impl Release {
         let claims: Vec<String> = pods.iter().map(|pod| format!("data-{pod}")).collect();
         self.kubectl(&format!("delete pvc {} --wait=false", claims.join(" "))).await?;
         // With their usual grace period, the Pods would keep running to preserve the quorum.
-        self.kubectl(&format!("delete pod {} --grace-period=1", pods.join(" "))).await?;
+        // kubectl waits by name, so it may wait forever for a Pod that is replaced at once.
+        self.kubectl(&format!("delete pod {} --grace-period=1 --wait=false", pods.join(" "))).await?;
         let others = async || {
             let mut now = self.pods().await?;
             now.retain(|pod| pod.phase == "Running" && before.iter().all(|old| old.uid != pod.uid));
