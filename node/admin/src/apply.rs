@@ -32,7 +32,7 @@ use trow_raft_types::Origin;
 use trow_replication::Replication;
 
 pub use chart::initial_commands;
-pub(crate) use chart::wait_for_first_attempt;
+pub(crate) use chart::{has_replaced_placeholder, wait_for_first_attempt};
 pub use status::DeclarationHealth;
 pub(crate) use status::DeclarationStatus;
 

@@ -220,7 +220,8 @@ async fn put(
     let missed = propagate_access(metadata, applied.index).await;
     tracing::info!(robot = shown.name, index = applied.index, "issued robot account secret");
     let unmatched = unmatched_warning(&auth.parts().rules.get()?, &shown.name, &shown.groups);
-    let warnings = unmatched.into_iter().chain(overlap_warning(&shown)).chain(missed).collect();
+    let warnings = [unmatched, overlap_warning(&shown), former_source_warning(&shown)];
+    let warnings = warnings.into_iter().flatten().chain(missed).collect();
     Ok(commit_response(
         RobotSecretResponse { robot: shown, secret, warnings, log_id: applied.index },
         &applied,
@@ -264,16 +265,25 @@ fn overlap_warning(robot: &RobotAccount) -> Option<String> {
     Some(format!("{}: rotate with --overlap 0s to revoke it now", robot.rotation_reason.as_ref()?))
 }
 
+/// Warns about a new secret for an account that the chart has unlocked.
+fn former_source_warning(robot: &RobotAccount) -> Option<String> {
+    robot.source.as_ref().map(|_| {
+        format!(
+            "{} still belongs to the chart, which restores the secret from its Secret once the values declare it again: \
+             change that Secret too",
+            robot.name
+        )
+    })
+}
+
 fn document(view: &View, auth: &Auth, name: &str, robot: &Robot) -> Result<RobotAccount, StateError> {
     let secrets = robot
         .secrets_at(now())
         .filter_map(|secret| Some((secret.recipient.clone()?, *secret == robot.secret)));
     let lost_permission =
         |recipient: &Permissions| (!recipient.is_admin()).then_some("is no longer an administrator");
-    let (owner, disabled) = (
-        Owner::of(view, &ObjectName::Robot(name.to_owned()))?.filter(Owner::is_active),
-        robot.secret.is_disabled(),
-    );
+    let (owner, disabled) =
+        (Owner::of(view, &ObjectName::Robot(name.to_owned()))?, robot.secret.is_disabled());
     Ok(RobotAccount {
         disabled,
         locked: owner.as_ref().is_some_and(|owner| owner.is_locked),

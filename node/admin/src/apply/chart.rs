@@ -23,7 +23,7 @@ use trow_raft_types::limits::RECORD_CHANGES_MAX;
 use trow_raft_types::{Command, Digest};
 
 use super::manual::bind_overrides;
-use super::owner::{Owner, policy_digest};
+use super::owner::{Owner, current_digest, policy_digest};
 use super::plan::Plan;
 use super::status::DeclarationStatus;
 use super::{Applier, Input};
@@ -61,6 +61,13 @@ pub fn initial_commands(objects: Option<&DeclarationObjects>) -> Option<Vec<Comm
         Command::SetAccess { base: Some(0), document: PLACEHOLDER.into() },
         Command::ChangeRecords { changes, audit: None },
     ])
+}
+
+/// Returns whether the policy in effect is the one with which the chart replaced the placeholder.
+pub(crate) fn has_replaced_placeholder(view: &View, name: PolicyName) -> Result<bool, StateError> {
+    let Some(owner) = Owner::of(view, &ObjectName::Policy(name))? else { return Ok(false) };
+    Ok(owner.earlier == [policy_digest(PLACEHOLDER.as_bytes())]
+        && owner.applied == current_digest(view, name)?)
 }
 
 /// Waits until the leader has tried to apply the chart's declaration, if there is one. A restore keeps only what is
@@ -209,6 +216,7 @@ impl Controller<'_> {
             }
             // A new override changes the record of its policy's owner.
             let overridden = async {
+                sleep(RETRY / 5).await;
                 while owners_revision() == owners {
                     sleep(RETRY / 5).await;
                 }

@@ -85,10 +85,11 @@ pub(super) fn bind_overrides(
     for name in PolicyName::ALL {
         let key = ObjectName::Policy(name).to_string();
         if let Some(Stored { revision, value: mut owner }) = Owner::get(view, &key)?
-            && let Some(Override { declared: unbound @ None, .. }) = &mut owner.overridden
+            && let Some(Override { declared: unbound @ None, at, .. }) = &mut owner.overridden
             && let Some(digest) = declared.get(name.as_str())
         {
-            *unbound = Some(*digest);
+            // The leader compares the time with its own clock.
+            (*unbound, *at) = (Some(*digest), clock::now());
             changes.push(owner.put(&key, revision));
         }
     }

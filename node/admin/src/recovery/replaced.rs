@@ -9,6 +9,8 @@ use trow_api_policy::declaration::PolicyName;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{RecordClass, RecordKind, RecordName, clock};
 
+use crate::apply::has_replaced_placeholder;
+
 /// How long the warning lasts unless the policy is changed, in milliseconds.
 const NOTICE: u64 = 7 * 24 * 3_600_000;
 
@@ -46,7 +48,8 @@ impl WarningSource for ReplacedPolicyWarnings {
         let (mut warnings, is_recent) = (Vec::new(), clock::now().saturating_sub(value.at) < NOTICE);
         for policy in PolicyName::ALL {
             let (name, command) = (policy.as_str(), policy.command());
-            let is_unchanged = policy.current(view)?.is_none_or(|row| row.revision <= revision);
+            let is_unchanged = policy.current(view)?.is_none_or(|row| row.revision <= revision)
+                || has_replaced_placeholder(view, policy)?;
             if is_recent && is_unchanged && value.overrides.iter().any(|dropped| dropped == name) {
                 let text = format!(
                     "the backup had an override of the {name} policy, and the restore kept this cluster's policy instead"

@@ -60,9 +60,8 @@ impl TrustRoots {
             add(name, if is_imported { "imported" } else { "refreshed" }, &json, at);
         })?;
         for (name, root) in &mut roots {
-            root.declared_by = Owner::of(view, &ObjectName::TrustRoot(name.clone()))?
-                .filter(Owner::is_active)
-                .map(|owner| owner.source);
+            root.declared_by =
+                Owner::of(view, &ObjectName::TrustRoot(name.clone()))?.map(|owner| owner.source);
         }
         Ok(roots.into_values().collect())
     }

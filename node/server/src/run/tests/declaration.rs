@@ -187,6 +187,9 @@ async fn declared_objects_are_locked_until_the_values_drop_them() {
         (release.upload(0, "a", Some(1)).await, release.warning("declaration_failed").await),
         (202, None)
     );
+    assert_eq!(release.get("robots").await["robots"][0]["source"], "chart");
+    let (_, rotated) = release.admin(Method::POST, "robots/ci/secret", "").await;
+    assert!(rotated["warnings"].to_string().contains("still belongs to the chart"), "{rotated}");
 
     release.declare(&access("b"), ROBOT);
     release.until_upload("b", 1, 202).await;
