@@ -48,7 +48,7 @@ pub struct Declaration {
     pub pins: Option<BTreeSet<UpstreamImage>>,
     /// The digest of the access policy that may lock out all administrators.
     pub confirmed_lockout: Option<Digest>,
-    /// The objects that may be taken over from another source, or from whoever made them by hand.
+    /// The objects that may be adopted, although they have another source or were made by hand.
     pub adopted: BTreeSet<ObjectName>,
 }
 

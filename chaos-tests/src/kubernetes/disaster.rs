@@ -18,7 +18,7 @@ impl Release {
         let claims: Vec<String> = pods.iter().map(|pod| format!("data-{pod}")).collect();
         self.kubectl(&format!("delete pvc {} --wait=false", claims.join(" "))).await?;
         // With their usual grace period, the Pods would keep running to preserve the quorum.
-        // kubectl waits by name, so it may wait forever for a Pod that is replaced at once.
+        // kubectl waits by name, so it may wait forever for a Pod that is replaced immediately.
         self.kubectl(&format!("delete pod {} --grace-period=1 --wait=false", pods.join(" "))).await?;
         let others = async || {
             let mut now = self.pods().await?;

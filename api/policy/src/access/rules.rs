@@ -96,7 +96,7 @@ impl AccessRules {
         self.scan_worker.as_ref()
     }
 
-    /// Returns the providers whose keys are needed: those of the policy, and that of the scan worker.
+    /// Returns the providers whose keys are needed: the policy's providers and the scan worker's provider.
     pub fn all_providers(&self) -> impl Iterator<Item = &OidcProvider> {
         self.issuers().iter().chain(self.scan_worker().map(ScanWorker::provider))
     }

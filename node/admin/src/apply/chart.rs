@@ -274,7 +274,7 @@ impl Controller<'_> {
         self.bind_overrides(before).await?;
         let image_origin = self.confirmed(applier.image_origin(&declaration).await);
         let secrets = self.read_secrets(&declaration).await?;
-        // Whoever can write the ConfigMap is an administrator.
+        // Anyone who can write the ConfigMap is an administrator.
         let caller = applier.auth.parts().rules.get().map_err(AdminError::from)?.permissions(Caller::Admin);
         let input = Input {
             declaration,

@@ -141,7 +141,7 @@ fn declared_state(
         secret: RobotSecret {
             hash,
             expires_at: declared.expires_at,
-            // An adopted secret is still known to whoever received it.
+            // An adopted secret is still known to its recipient.
             recipient: old.filter(|old| old.secret.hash == hash).and_then(|old| old.secret.recipient.clone()),
         },
         previous,

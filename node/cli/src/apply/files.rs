@@ -1,4 +1,4 @@
-//! Reads the files of a declaration, and those that it refers to.
+//! Reads the files of a declaration, and the files that it refers to.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
