@@ -10,6 +10,7 @@ use reqwest::Method;
 use serde_json::Value;
 
 use super::{PASSWORD, admin, ask, get, logged_in, set, with_token};
+use crate::pull_through::fixture::KEEPS;
 use crate::pull_through::private::with_a_login;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -20,9 +21,8 @@ async fn mounts_lists_and_the_cache_give_nothing_that_no_rule_gives() {
 async fn run() -> Result<()> {
     let (dir, hub, open) = (tempfile::tempdir()?, Upstream::start().await?, Upstream::start().await?);
     hub.guard(Some(Guard::Basic { user: "robot".to_owned(), password: "secret".to_owned() }));
-    let fixture =
-        TestCluster::start(chaos_tests::cluster::Plan::of(3).config(&with_a_login(dir.path(), &open, &hub)?))
-            .await?;
+    let config = format!("{KEEPS}{}", with_a_login(dir.path(), &open, &hub)?);
+    let fixture = TestCluster::start(chaos_tests::cluster::Plan::of(3).config(&config)).await?;
     let rules = "[{ who: [alice], can: [push], repos: [a/**, c/*1, e], except: [a/secret/**] }, \
                   { who: [alice], can: [pull], repos: [f/docker.io/**, f/open.example/own/*] }, { who: [anyone], can: [pull], repos: [f/open.example/pub/*] }]";
     set(&fixture, &format!("version: 1\nrules: {rules}")).await?;

@@ -48,6 +48,16 @@ async fn upload_url(response: reqwest::Response, entry: &Place) -> String {
     format!("http://{}{}", entry.client, response.headers()["location"].to_str().unwrap())
 }
 
+/// Waits until the cluster is settled. Unlike a healthy status, that does not depend on the host's free disk space.
+async fn until_settled(dir: &Path, place: &Place) {
+    eventually("it is settled", async || {
+        let request = client().get(format!("http://{}/-/trow/v1/health?for=settled", place.client));
+        let response = request.bearer_auth(token(dir)).send().await.unwrap();
+        response.json::<Value>().await.unwrap()["met"] == true
+    })
+    .await;
+}
+
 /// Starts three Pods with the chart's shutdown timeout.
 async fn three_pods(api: &FakeApi, dir: &Path, grace_period: Duration) -> (Vec<Place>, [Pod; 3]) {
     let mut places = places(3);
@@ -60,8 +70,7 @@ async fn three_pods(api: &FakeApi, dir: &Path, grace_period: Duration) -> (Vec<P
     for place in &places {
         eventually("all are ready", async || is_ready(place).await).await;
     }
-    eventually("it is healthy", async || status(dir, &places[0]).await["verdict"]["severity"] == "healthy")
-        .await;
+    until_settled(dir, &places[0]).await;
     (places, pods)
 }
 
@@ -122,8 +131,7 @@ async fn a_departed_node_with_the_only_replicas_stays_a_member_and_its_volume_is
     api.scale(0, 3);
     let [_first, _second, third] = [0, 1, 2].map(|ordinal| Pod::start(&api, dir, &places, ordinal));
     eventually("it is ready", async || is_ready(&places[0]).await).await;
-    eventually("it is healthy", async || status(dir, &places[0]).await["verdict"]["severity"] == "healthy")
-        .await;
+    until_settled(dir, &places[0]).await;
     let blobs: Vec<Vec<u8>> = (0..30).map(|byte| vec![byte; 100_000]).collect();
     let url = |ordinal: usize, path: &str| format!("http://{}/v2/app/blobs/{path}", places[ordinal].client);
     // A node that has not heard from its peers yet stores their blobs itself, which could leave the third without any.
