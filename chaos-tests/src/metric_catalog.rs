@@ -335,8 +335,9 @@ pub const METRICS: &[Metric] = &[
         &[("result", OneOf(&["served", "not_found", "failed"]))],
         Elsewhere,
     ),
-    metric("gauge", "trow_declaration_failed", &[], Here),
-    metric("gauge", "trow_declaration_overridden_policies", &[], Here),
+    // These two change only on Kubernetes, as in the server's `run::tests::declaration`.
+    metric("gauge", "trow_declaration_failed", &[], Elsewhere),
+    metric("gauge", "trow_declaration_overridden_policies", &[], Elsewhere),
     metric("gauge", "trow_robot_expiry_timestamp_seconds", &[("robot", Robot)], Here),
     metric("gauge", "trow_tls_certificate_expiry_timestamp_seconds", &[], Here),
     metric("counter", "trow_admission_decisions", &[("verdict", VERDICTS), ("rule", Rule)], Here),
