@@ -79,11 +79,14 @@ async fn begin(cluster: &LocalCluster, test: &str) -> Result<()> {
         .context("start the test in the cluster's network")?;
     let mut said = BufReader::new(child.stderr.take().context("its output")?).lines();
     let mut result = BufReader::new(child.stdout.take().context("its result")?).lines();
-    let mut ran = false;
+    let (mut ran, mut panic) = (false, LastPanic::default());
     let pass_on = async {
         loop {
             tokio::select! {
-                Ok(Some(line)) = said.next_line() => eprintln!("{line}"),
+                Ok(Some(line)) = said.next_line() => {
+                    eprintln!("{line}");
+                    panic.read(&line);
+                }
                 Ok(Some(line)) = result.next_line() => ran |= line == "running 1 test",
                 else => return,
             }
@@ -101,8 +104,30 @@ async fn begin(cluster: &LocalCluster, test: &str) -> Result<()> {
     }
     let status = child.wait().await?;
     ensure!(ran, "{test} was not found when this program was started again");
-    ensure!(status.success(), "the test failed, see above");
+    // A full disk evicts Pods and fails pushes, with errors that do not point to the host.
+    let disk = rustix::fs::statvfs(&cluster.dir)?;
+    let free = (disk.f_bavail * disk.f_frsize) >> 20;
+    ensure!(status.success(), "{status}, with {free} MiB of disk space free: {}", panic.message.join("\n"));
     Ok(())
+}
+
+/// The message of the last panic in a test's standard error.
+#[derive(Default)]
+struct LastPanic {
+    message: Vec<String>,
+    is_open: bool,
+}
+
+impl LastPanic {
+    fn read(&mut self, line: &str) {
+        if line.contains(" panicked at ") {
+            *self = LastPanic { message: Vec::new(), is_open: true };
+        } else if line == "stack backtrace:" || line.starts_with("note: run with ") {
+            self.is_open = false;
+        } else if self.is_open {
+            self.message.push(line.to_owned());
+        }
+    }
 }
 
 /// Checks that this process is in the cluster's network namespace.
@@ -112,4 +137,21 @@ fn is_inside(cluster: &Path) -> Result<()> {
         |of: &str| Ok::<_, std::io::Error>(std::fs::metadata(format!("/proc/{of}/ns/net"))?.st_ino());
     ensure!(network("self")? == network(pid.trim())?, "{CLUSTER_DIR} is set in another network");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::LastPanic;
+
+    #[test]
+    fn the_cause_is_the_last_panics_message_without_its_backtrace() {
+        for end in ["stack backtrace:\n   0: main", "note: run with `RUST_BACKTRACE=1`", ""] {
+            let output = format!(
+                "step\nthread 'a' panicked at a.rs:1:1:\nearlier\nthread 'b' panicked at b.rs:2:2:\nfirst\nsecond\n{end}"
+            );
+            let mut panic = LastPanic::default();
+            output.lines().for_each(|line| panic.read(line));
+            assert_eq!(panic.message, ["first", "second"]);
+        }
+    }
 }
