@@ -95,12 +95,9 @@ impl Release {
         eventually(text, async || self.warning(kind).await.is_some_and(|found| found.contains(text))).await;
     }
 
-    async fn until_metric(&self, sample: &str) {
-        eventually(sample, async || {
-            let page = client().get(format!("http://{}/metrics", self.places[0].ops)).send().await.unwrap();
-            page.text().await.unwrap().lines().any(|line| line == sample)
-        })
-        .await;
+    async fn has_metric(&self, sample: &str) -> bool {
+        let page = client().get(format!("http://{}/metrics", self.places[0].ops)).send().await.unwrap();
+        page.text().await.unwrap().lines().any(|line| line == sample)
     }
 
     fn has_event(&self, reason: &str) -> bool {
@@ -133,12 +130,12 @@ async fn a_new_cluster_accepts_only_the_admin_token_until_its_policy_is_applied(
     let _pods = tokio::select! { () = probe => unreachable!(), pods = start => pods };
     assert_eq!((pull(1).await, &release.get("access").await["locked"]), (401, &json!(true)));
     eventually("an Event says why", async || release.has_event("DeclarationFailed")).await;
-    release.until_metric("trow_declaration_failed 1").await;
+    assert!(release.has_metric("trow_declaration_failed 1").await);
 
     release.set_secret(1);
     release.until_upload("a", 1, 202).await;
     eventually("the warning ends", async || release.warning("declaration_failed").await.is_none()).await;
-    release.until_metric("trow_declaration_failed 0").await;
+    assert!(release.has_metric("trow_declaration_failed 0").await);
     assert_eq!(release.get("access/history").await["revisions"][0]["by"], "ConfigMap apps/trow-policies");
     assert!(release.has_event("DeclarationApplied"));
 }
@@ -223,14 +220,14 @@ async fn an_override_lasts_until_the_policys_declaration_changes() {
     release.declare(&format!("{}, retention: {{ version: 1 }}", access("a")), ROBOT);
     eventually("another change is applied", async || release.get("retention").await["locked"] == true).await;
     release.until_warning("policy_overridden", "the access policy").await;
-    release.until_metric("trow_declaration_overridden_policies 1").await;
+    assert!(release.has_metric("trow_declaration_overridden_policies 1").await);
     assert_eq!(release.upload(0, "a", Some(1)).await, 403);
     set(&declared).await;
     assert_eq!(
         (release.upload(0, "a", Some(1)).await, release.warning("policy_overridden").await),
         (202, None)
     );
-    release.until_metric("trow_declaration_overridden_policies 0").await;
+    assert!(release.has_metric("trow_declaration_overridden_policies 0").await);
 
     set("version: 1").await;
     release.declare(&access("b"), ROBOT);
