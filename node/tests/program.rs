@@ -2,6 +2,8 @@
 
 #[path = "program/cached.rs"]
 mod cached;
+#[path = "program/demo.rs"]
+mod demo;
 #[path = "program/dev.rs"]
 mod dev;
 #[path = "program/dev_control.rs"]

@@ -13,6 +13,7 @@ mod assets;
 mod cache;
 mod cli_login;
 mod cluster;
+pub mod demo_login;
 mod disk;
 mod editor;
 mod failure;
@@ -62,6 +63,8 @@ pub struct Node {
     pub sso: Sso,
     /// Whether vulnerability scanning is enabled.
     pub has_scans: bool,
+    /// Enables the login link of `trow dev --demo`.
+    pub demo_login: Option<demo_login::DemoLogin>,
 }
 
 /// The state shared by all console requests.

@@ -88,7 +88,7 @@ pub(crate) fn in_place(visit: &PageRequest) -> Page {
     page(visit, visit.address(), said).status(StatusCode::FORBIDDEN)
 }
 
-fn page(visit: &PageRequest, next: &str, said: Markup) -> Page {
+pub(crate) fn page(visit: &PageRequest, next: &str, said: Markup) -> Page {
     let sso_link = sso::link(visit, next);
     let main = html! {
         div.login {
@@ -124,7 +124,7 @@ pub(crate) fn is_page(address: &str) -> bool {
     address.bytes().all(|byte| byte.is_ascii_graphic()) && !path.split(['/', '\\']).any(climbs)
 }
 
-fn with_cookie(visit: &PageRequest, to: &str, token: &str, life: u64) -> Response {
+pub(crate) fn with_cookie(visit: &PageRequest, to: &str, token: &str, life: u64) -> Response {
     // Over HTTP, a secure cookie can be neither set nor cleared. Behind a proxy, only the browser knows the scheme.
     let is_https = match visit.head().headers.get(header::ORIGIN).map(|origin| origin.as_bytes()) {
         Some(origin) if origin.starts_with(b"http") => origin.starts_with(b"https:"),

@@ -4,7 +4,7 @@ use futures::FutureExt as _;
 use http::StatusCode;
 use trow_api_policy::access::{ClusterPermission, Verb};
 
-use super::{Failure, PageRequest, Reply, login};
+use super::{Failure, PageRequest, Reply, demo_login, login};
 
 /// A navigation entry and its pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,6 +95,7 @@ pub(crate) async fn dispatch(visit: &PageRequest) -> Result<Reply, Failure> {
     }
     match path {
         "login" => return login::handle(visit).await,
+        demo_login::PATH => return demo_login::handle(visit).boxed().await,
         "sso" => return super::sso::start(visit).boxed().await,
         "callback" => return super::sso::finish(visit).boxed().await,
         "logout" if !visit.is_logged_in() => return Ok(Reply::SeeOther(visit.link("login", &[]))),

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use trow_api_admin::types::platform::Platform;
 use trow_api_admin::types::scan::ScanSummary;
+use trow_api_admin::types::scan::worker::SAMPLE_SCANNER;
 use trow_api_policy::vulnerability::Gap;
 use trow_raft_state::{ManifestRow, StateError, View};
 use trow_raft_types::{Digest, RepoName};
@@ -211,7 +212,9 @@ pub(crate) fn summarize(results: &[ScanResult]) -> ScanSummary {
         summary.counts = summary.counts.worst(scan.counts);
         summary.fixable = summary.fixable.worst(scan.fixable);
         summary.gaps.extend(&scan.gaps);
-        summary.database = summary.database.into_iter().chain([scan.database]).min();
+        let is_sample = scan.scanner == SAMPLE_SCANNER;
+        summary.is_sample |= is_sample;
+        summary.database = summary.database.into_iter().chain((!is_sample).then_some(scan.database)).min();
     }
     summary.gaps.sort();
     summary.gaps.dedup();

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 
 use trow_api_admin::text::human_duration;
 use trow_api_admin::types::finding::Finding;
+use trow_api_admin::types::scan::worker::SAMPLE_SCANNER;
 use trow_api_admin::types::scan::{DATABASE_STALE, ScanFailure, ScanStatus};
 use trow_api_admin::types::status::ClusterStatus;
 use trow_api_admin::warnings::WarningSource;
@@ -77,6 +78,9 @@ pub(crate) fn worker_problem(worker: Option<&Worker>) -> Option<String> {
         return Some("no scan worker has connected".to_owned());
     };
     match clock::now().saturating_sub(*contact) {
+        _ if state.scanner == SAMPLE_SCANNER => {
+            Some("this demo has no scanner: install Trivy, and run `trow scan worker`".to_owned())
+        }
         silence if silence > WORKER_TIMEOUT => {
             Some(format!("the scan worker was last seen {} ago", human_duration(silence)))
         }
@@ -96,7 +100,8 @@ fn warnings(
     let Worker { state, .. } = worker.clone().unwrap_or_default();
     let age = state.database.map(|date| clock::now().saturating_sub(date));
     let see_status = "see `trow scan status` and the worker's log";
-    if let Some(problem) = worker_problem(worker.as_ref()) {
+    // A demo is not expected to have a worker.
+    if let Some(problem) = worker_problem(worker.as_ref()).filter(|_| state.scanner != SAMPLE_SCANNER) {
         let start = "run `trow scan worker` with an account that has `cluster: [scan]`";
         all.push(Finding::warning("scan_worker", problem, if worker.is_some() { see_status } else { start }));
     } else if let Some(age) = age.filter(|age| *age > DATABASE_STALE) {

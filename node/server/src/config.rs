@@ -24,6 +24,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use trow_api_spec::Prefixes;
+use trow_console::demo_login::DemoLogin;
 use trow_tls::proxies::Proxies;
 
 pub use reader::{ConfigError, FlagValue};
@@ -74,6 +75,20 @@ impl Config {
     /// Returns whether the cluster directory is inside the data directory, and so belongs to this node alone.
     pub fn has_own_cluster_dir(&self) -> bool {
         self.cluster.dir.starts_with(&self.data_dir)
+    }
+
+    /// Makes the console accept the login link whose hash is in `file`.
+    ///
+    /// # Errors
+    /// Fails unless every listener is on loopback.
+    pub fn enable_demo_login(&mut self, file: std::path::PathBuf) -> Result<(), String> {
+        let listeners = [self.server.listen, self.ops_listen, self.cluster.peer_listen];
+        if let Some(open) = listeners.into_iter().chain(self.webhook.listen).find(|it| !it.ip().is_loopback())
+        {
+            return Err(format!("--demo-login requires loopback listeners, but one is {open}"));
+        }
+        self.demo_login = Some(DemoLogin { file, admin_token: self.cluster.dir.join("admin.token") });
+        Ok(())
     }
 
     /// Logs the settings that are ignored or probably a mistake.

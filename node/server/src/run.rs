@@ -181,7 +181,7 @@ async fn run_once(
     let trust = webhook::trust(config, &disk, &cluster);
     let applier = admin::applier(&api, &auth, &content, kubernetes);
     let router = clients::router(
-        api,
+        (api, config.demo_login.clone()),
         (auth, sso.clone(), audit, applier.clone()),
         &cluster,
         &content,

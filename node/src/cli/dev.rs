@@ -4,6 +4,7 @@
 //! restarted automatically.
 
 mod control;
+mod demo;
 mod plan;
 mod process;
 mod socket;
@@ -20,6 +21,7 @@ use trow_cli::table::Table;
 
 use super::serve::Collector;
 use control::{Control, command_line};
+use demo::{Demo, Started};
 use plan::Plan;
 use process::Process;
 use socket::Listener;
@@ -35,6 +37,9 @@ const DEFAULT_DATA_DIR: &str = "trow-dev";
 pub struct Dev {
     #[command(subcommand)]
     control: Option<Control>,
+    /// Fill an empty cluster with sample images, policies and findings, and print a link that logs in to the console
+    #[arg(long, conflicts_with = "config")]
+    demo: bool,
     /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=50))]
     nodes: u16,
@@ -64,22 +69,33 @@ impl Dev {
             trow_telemetry::traces::parse_endpoint(endpoint)
                 .map_err(|why| Failure::Usage(Collector::invalid(&why)))?;
         }
-        let common_flags: Vec<String> = logging.iter().cloned().chain(self.collector.arguments()).collect();
+        let mut common_flags: Vec<String> =
+            logging.iter().cloned().chain(self.collector.arguments()).collect();
+        if self.demo {
+            common_flags.extend(demo::serve_flags(&self.data_dir).map_err(|why| demo_failure(why.into()))?);
+        }
         let plan =
             Plan::new(self.nodes, self.base_port, &self.data_dir, self.config.as_deref(), &common_flags)?;
         let stop_within = plan.check_initial_config()?;
         plan.check_ports()?;
+        let is_new = !plan.cluster_dir.exists();
         let _lock = plan.prepare()?;
+        let demo = self.demo.then(|| Demo::prepare(&plan, is_new)).transpose().map_err(demo_failure)?;
         if cfg!(debug_assertions) {
             note(&"This is a debug build. For benchmarks and real data, build with `--release`.");
         }
         // The kernel signals the nodes when the thread that spawned them exits, so spawn them from this one.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::Failed(format!("start the runtime: {error}")))?;
-        runtime.block_on(self.supervise(&plan, stop_within))
+        runtime.block_on(self.supervise(&plan, demo.as_ref(), stop_within))
     }
 
-    async fn supervise(&self, plan: &Plan, stop_within: Duration) -> Result<(), Failure> {
+    async fn supervise(
+        &self,
+        plan: &Plan,
+        demo: Option<&Demo<'_>>,
+        stop_within: Duration,
+    ) -> Result<(), Failure> {
         let catch = |kind| signal(kind).map_err(|error| Failure::Failed(format!("catch signals: {error}")));
         let mut signals =
             Signals { int: catch(SignalKind::interrupt())?, term: catch(SignalKind::terminate())? };
@@ -88,30 +104,49 @@ impl Dev {
             // Ctrl-C also reaches the nodes, whose exit is then not a failure.
             biased;
             () = signals.any() => Ok(()),
-            failed = self.run_nodes(plan, &mut supervisor) => failed,
+            failed = self.run_nodes(plan, demo, &mut supervisor) => failed,
         };
         supervisor.stop_all().await;
         done
     }
 
     /// Returns only if the nodes fail to start.
-    async fn run_nodes(&self, plan: &Plan, supervisor: &mut Supervisor<'_>) -> Result<(), Failure> {
+    async fn run_nodes(
+        &self,
+        plan: &Plan,
+        demo: Option<&Demo<'_>>,
+        supervisor: &mut Supervisor<'_>,
+    ) -> Result<(), Failure> {
         supervisor.start_all().await?;
+        let demo = match demo {
+            Some(demo) => Some((demo, demo.start(supervisor).await.map_err(demo_failure)?)),
+            None => None,
+        };
         let listener = Listener::bind(&plan.data_dir).inspect_err(|error| {
             let dir = plan.data_dir.display();
             note(&format_args!(
                 "`trow dev stop` and `start` are unavailable: create a socket in {dir}: {error}"
             ));
         });
-        self.print_nodes(plan, supervisor.nodes())?;
+        self.print_nodes(plan, supervisor.nodes(), demo)?;
         supervisor.watch(listener.ok().as_ref(), &self.data_dir).await
     }
 
-    fn print_nodes(&self, plan: &Plan, nodes: &[Process]) -> Result<(), Failure> {
+    fn print_nodes(
+        &self,
+        plan: &Plan,
+        nodes: &[Process],
+        demo: Option<(&Demo<'_>, Started)>,
+    ) -> Result<(), Failure> {
         match self.output {
             Output::Json => {
                 let nodes: Vec<_> = nodes.iter().map(Process::document).collect();
-                print_json(&serde_json::json!({ "nodes": nodes }))
+                let mut document = serde_json::json!({ "nodes": nodes });
+                if let Some((_, started)) = demo {
+                    document["demo"] =
+                        serde_json::json!({ "login_url": started.login_url, "filled": started.is_filled });
+                }
+                print_json(&document)
             }
             Output::Table => {
                 let mut table = Table::new(["NODE", "ID", "PID", "CLIENT", "PEER", "OPS", "WEBHOOK", "DATA"]);
@@ -142,10 +177,17 @@ impl Dev {
                     config = plan.config.display(),
                     stop = command_line(&["stop", last], &self.data_dir),
                     start = command_line(&["start", last], &self.data_dir),
-                ))
+                ))?;
+                demo.map_or(Ok(()), |(demo, started)| {
+                    print_line(&format!("\n{}", demo.instructions(&started, &self.data_dir)))
+                })
             }
         }
     }
+}
+
+fn demo_failure(error: anyhow::Error) -> Failure {
+    Failure::Failed(format!("--demo: {error:#}"))
 }
 
 struct Signals {

@@ -42,6 +42,9 @@ pub struct Serve {
     /// Exit when the parent process exits
     #[arg(long, hide = true)]
     stop_with_parent: bool,
+    /// Accept the login link of `trow dev --demo`, whose hash is in this file
+    #[arg(long, value_name = "FILE", hide = true)]
+    demo_login: Option<PathBuf>,
 }
 
 /// Where traces go.
@@ -169,8 +172,11 @@ impl Serve {
             });
         }
         let sources = Sources::with_process_env(flags, self.config);
-        let config =
+        let mut config =
             Config::load(sources.clone()).map_err(|problems| Failure::Usage(problems.to_string()))?;
+        if let Some(file) = self.demo_login {
+            config.enable_demo_login(file).map_err(Failure::Usage)?;
+        }
         config.log_warnings();
         if self.check {
             trow_cache::upstream::log_file_problems(&config.upstream);

@@ -9,6 +9,7 @@ use std::net::TcpStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -20,10 +21,12 @@ pub struct Dev {
     child: Child,
     /// As printed once all were ready.
     pub nodes: Vec<serde_json::Value>,
+    /// The whole line that it printed.
+    pub printed: serde_json::Value,
     token_file: String,
     /// Kills the nodes. On their own they would shut down gracefully, and write to the directory after it is deleted.
     _nodes: cleanup::Cleanup,
-    ports: Ports,
+    ports: Arc<Ports>,
 }
 
 impl Dev {
@@ -34,8 +37,25 @@ impl Dev {
 
     /// The same with these variables, and further flags.
     pub fn start_with(dir: &Path, nodes: u16, variables: &[(&str, &str)], flags: &[&str]) -> Dev {
+        Dev::start_on(Arc::new(Ports::take()), dir, nodes, variables, flags)
+    }
+
+    /// Like [`Dev::terminate`], but returns the ports for a restart.
+    pub fn stop_keeping_ports(self) -> Arc<Ports> {
+        let ports = self.ports.clone();
+        self.terminate();
+        ports
+    }
+
+    /// Like [`Dev::start_with`], on these ports.
+    pub fn start_on(
+        ports: Arc<Ports>,
+        dir: &Path,
+        nodes: u16,
+        variables: &[(&str, &str)],
+        flags: &[&str],
+    ) -> Dev {
         let data_dir = dir.join("dev");
-        let ports = Ports::take();
         let log = File::create(dir.join("dev.log")).unwrap();
         let mut child = command()
             .args([
@@ -66,7 +86,7 @@ impl Dev {
             .unwrap_or_else(|_| panic!("{line}\n{}", std::fs::read_to_string(dir.join("dev.log")).unwrap()));
         let nodes = said["nodes"].as_array().unwrap().clone();
         let token_file = format!("{}/cluster/admin.token", data_dir.display());
-        Dev { child, nodes, token_file, _nodes, ports }
+        Dev { child, nodes, printed: said, token_file, _nodes, ports }
     }
 
     /// A node's field, as text.

@@ -11,7 +11,7 @@ use trow_api_policy::vulnerability::{Counts, Finding, Gap};
 use trow_raft_types::{Digest, RepoName, clock};
 
 use crate::text::human_duration;
-use worker::WorkerState;
+use worker::{SAMPLE_SCANNER, WorkerState};
 
 /// The age in milliseconds from which a database is stale.
 pub const DATABASE_STALE: u64 = 3 * 24 * 3_600_000;
@@ -34,16 +34,20 @@ pub struct ScanSummary {
     /// In lists, the platforms that the results cover, if the image also has others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub only_for: Vec<String>,
+    /// Whether the findings are the made-up ones of `trow dev --demo`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_sample: bool,
 }
 
 impl ScanSummary {
-    /// Returns the reasons why the counts may be too low.
+    /// Returns the reasons why the counts may be wrong.
     pub fn caveats(&self) -> Vec<String> {
         let missing = if self.has_failed { "scan failed" } else { "not scanned" };
         let missing = (!self.is_scanned).then(|| missing.to_owned());
         let age = self.database.map(|at| clock::now().saturating_sub(at)).filter(|age| *age > DATABASE_STALE);
         let age = age.map(|age| format!("result {} days old", age / (24 * 3_600_000)));
-        missing.into_iter().chain(self.gaps.iter().map(Gap::to_string)).chain(age).collect()
+        let sample = self.is_sample.then(|| SAMPLE_SCANNER.to_owned());
+        sample.into_iter().chain(missing).chain(self.gaps.iter().map(Gap::to_string)).chain(age).collect()
     }
 
     /// Returns whether a complete and recent scan found nothing.
@@ -184,6 +188,7 @@ mod tests {
                 "unknown (result 6 days old)",
             ),
             (ScanSummary { counts, ..clean.clone() }, "2 critical, 1 low"),
+            (ScanSummary { counts, is_sample: true, ..clean.clone() }, "2 critical, 1 low (sample data)"),
             (ScanSummary { counts, is_scanned: false, ..clean }, "2 critical, 1 low (not scanned)"),
         ] {
             assert_eq!(summary.to_string(), text);

@@ -54,7 +54,7 @@ pub(super) fn candidates(
             summary.only_for =
                 it.parts.iter().flat_map(|part| &part.platform).map(ToString::to_string).collect();
         }
-        let scans = || results.iter().flat_map(|it| &it.scan);
+        let (is_sample, scans) = (summary.is_sample, || results.iter().flat_map(|it| &it.scan));
         all.push(Candidate {
             image: AffectedImage {
                 repo: pull_name(&it.repo),
@@ -71,7 +71,7 @@ pub(super) fn candidates(
             separate_platforms: separate.into_iter().flatten().map(ToString::to_string).collect(),
             is_aside: only_running && !it.is_running(),
             is_scannable: !it.parts.is_empty(),
-            has_old_sbom: scans().any(|it| it.analysis.is_none()),
+            has_old_sbom: !is_sample && scans().any(|it| it.analysis.is_none()),
         });
     }
     // The inventory's own order would tell any caller which images are running.
@@ -123,6 +123,7 @@ impl Candidate {
         }
         let (has_gaps, is_outdated) = (!summary.gaps.is_empty(), summary.database < current_database);
         coverage.searched += 1;
+        coverage.samples += u64::from(summary.is_sample);
         coverage.with_gaps += u64::from(has_gaps);
         coverage.outdated += u64::from(is_outdated);
         coverage.old_sboms += u64::from(self.has_old_sbom);

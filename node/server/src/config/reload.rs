@@ -18,6 +18,7 @@ pub fn upstream_settings(
             None
         }
         Ok(changed) => {
+            let changed = Config { demo_login: config.demo_login.clone(), ..changed };
             let mut others = changed.clone();
             (others.upstream, others.warnings) = (config.upstream.clone(), config.warnings.clone());
             if others != config {

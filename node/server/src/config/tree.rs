@@ -14,6 +14,7 @@ use trow_audit::events::sink::EventSinkSettings;
 use trow_blobs::scrub::ScrubSettings;
 use trow_cache::upstream::UpstreamSettings;
 use trow_cache::upstream::remote::RemoteSettings;
+use trow_console::demo_login::DemoLogin;
 
 use super::reader::{ConfigError, Reader};
 use super::value::{ByteRate, ByteSize, Percent};
@@ -75,6 +76,8 @@ pub struct Config {
     pub remotes: BTreeMap<String, RemoteSettings>,
     /// The settings that are ignored or probably a mistake.
     pub warnings: Vec<ConfigError>,
+    /// The login link of `trow dev --demo`. No setting enables it: see [`Config::enable_demo_login`].
+    pub(crate) demo_login: Option<DemoLogin>,
 }
 
 /// The client listener.
@@ -338,6 +341,7 @@ impl Config {
             upstream: upstream::read(r),
             remotes: remote::read(r),
             warnings: Vec::new(),
+            demo_login: None,
         }
     }
 }

@@ -16,6 +16,7 @@ use trow_auth::sso::Sso;
 use trow_cluster::trace_context;
 use trow_console as console;
 use trow_console::Node;
+use trow_console::demo_login::DemoLogin;
 use trow_kubernetes::Kubernetes;
 use trow_listener::{self as listener, Limits};
 use trow_raft_consensus::Metadata;
@@ -33,7 +34,7 @@ pub(super) const BACKLOG: u32 = 1024;
 
 /// Builds the router for clients and administrators.
 pub(super) fn router(
-    settings: trow_api_oci::Settings,
+    (settings, demo_login): (trow_api_oci::Settings, Option<DemoLogin>),
     (auth, sso, audit, applier): (Auth, Sso, AuditQueries, Arc<Applier>),
     cluster: &Cluster,
     content: &Content,
@@ -51,6 +52,7 @@ pub(super) fn router(
         auth: auth.clone(),
         sso,
         has_scans: content.scans.is_enabled(),
+        demo_login,
     };
     let has_console = settings.auth.has_console;
     let api = Api {

@@ -21,7 +21,7 @@ const DEFAULT_CONFIG: &str = include_str!("trow.toml");
 pub(super) struct Plan {
     /// Absolute.
     pub(super) data_dir: PathBuf,
-    cluster_dir: PathBuf,
+    pub(super) cluster_dir: PathBuf,
     /// Absolute.
     pub(super) config: PathBuf,
     /// Whether `config` is the file in the data directory, and not one that the user named.
@@ -189,15 +189,19 @@ impl Plan {
     fn check_with(&self, file: Option<&PathBuf>) -> Result<Duration, Failure> {
         let mut stop_within = Duration::ZERO;
         for node in &self.nodes {
-            let mut flags = node.flags.clone();
-            // With these the check would look for the cluster directory, which does not exist before the first run.
-            flags.join.clear();
-            flags.bootstrap_expect = None;
-            let sources = Sources::with_process_env(flags.values(), file.cloned());
-            let config = Config::load(sources).map_err(|problems| Failure::Usage(problems.to_string()))?;
-            stop_within = config.server.shutdown_timeout;
+            stop_within = self.load_config(node, file)?.server.shutdown_timeout;
         }
         Ok(stop_within)
+    }
+
+    /// Returns the configuration that `node` gets with this file.
+    pub(super) fn load_config(&self, node: &PlannedNode, file: Option<&PathBuf>) -> Result<Config, Failure> {
+        let mut flags = node.flags.clone();
+        // With these the check would look for the cluster directory, which does not exist before the first run.
+        flags.join.clear();
+        flags.bootstrap_expect = None;
+        let sources = Sources::with_process_env(flags.values(), file.cloned());
+        Config::load(sources).map_err(|problems| Failure::Usage(problems.to_string()))
     }
 }
 

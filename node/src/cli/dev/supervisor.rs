@@ -42,6 +42,16 @@ impl<'p> Supervisor<'p> {
         for node in &self.plan.nodes {
             self.nodes.push(Process::start(node)?);
         }
+        self.wait_until_ready().await
+    }
+
+    /// Restarts all nodes, and waits until they are ready.
+    pub(super) async fn restart_all(&mut self) -> Result<(), Failure> {
+        self.apply(Request { action: Action::Restart, nodes: Vec::new() }).await?;
+        self.wait_until_ready().await
+    }
+
+    async fn wait_until_ready(&mut self) -> Result<(), Failure> {
         let bar = ProgressBar::new_spinner();
         bar.enable_steady_tick(POLL);
         let began = Instant::now();

@@ -144,6 +144,9 @@ pub struct Coverage {
     pub images: u64,
     /// The number of images whose results were searched.
     pub searched: u64,
+    /// The number of searched images whose findings are the made-up ones of `trow dev --demo`.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub samples: u64,
     /// The number of searched images whose results have gaps.
     pub with_gaps: u64,
     /// The number of searched images whose results are from an older database than the worker's.
@@ -182,6 +185,10 @@ pub struct Coverage {
     pub running: Option<InUseTracking>,
     /// Whether the response may be outdated because no quorum confirmed it.
     pub stale: bool,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 impl Coverage {
@@ -235,6 +242,7 @@ impl Coverage {
         let mut text = format!("Searched {} of {all}", self.searched);
         for (count, verbs, rest) in [
             (self.unscanned, ["is", "are"], "not scanned"),
+            (self.samples, ["has", "have"], "made-up sample findings"),
             (self.with_gaps, ["could"; 2], "be checked only in part"),
             (self.outdated, ["was", "were"], "not rescanned with the current database"),
             (self.old_sboms, ["has", "have"], "an old SBOM that may lack packages"),

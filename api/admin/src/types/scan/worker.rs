@@ -10,6 +10,9 @@ pub const DOCUMENT_MAX: usize = 64 << 20;
 /// The maximum size of a compressed analysis in bytes.
 pub const ANALYSIS_MAX: usize = 32 << 20;
 
+/// The scanner whose results are the made-up findings of `trow dev --demo`.
+pub const SAMPLE_SCANNER: &str = "sample data";
+
 /// The request body of `POST scan/queue`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ScanPoll")]
