@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use axum::response::Response;
 use http::header::WWW_AUTHENTICATE;
 use http::request::Parts;
-use http::{HeaderValue, StatusCode};
+use http::{HeaderValue, Method, StatusCode};
 use trow_api_policy::access::{Caller, Permissions, Verb};
 use trow_api_spec::{Error, Problem};
 use trow_raft_types::{RepoKind, RepoName};
@@ -127,6 +127,13 @@ impl AccessRequest {
         self.auth_state.has_users
     }
 
+    /// Returns whether a logged-in sender has requested a token to push to this repository, and may not do that.
+    fn precedes_denied_push(&self, sender: &Sender) -> bool {
+        let is_logged_in = sender.method == AuthMethod::Token && sender.permissions.is_authenticated();
+        matches!(&self.scope, RequiredScope::For(resource) if is_logged_in && sender.covers(resource, Verb::Create))
+            && self.permission.repo().is_some_and(|repo| !sender.permissions.may(Verb::Create, repo))
+    }
+
     fn is_covered_by(&self, sender: &Sender) -> bool {
         match &self.scope {
             RequiredScope::VersionCheck { .. } | RequiredScope::None => true,
@@ -202,6 +209,10 @@ impl Authenticator {
             }
         }
         if !request.permission.is_met_by(&sender.permissions) {
+            if head.method == Method::HEAD && request.precedes_denied_push(&sender) {
+                // A HEAD response has no body. The client goes on to the upload, whose denial has the reason.
+                return Err(Error::new(Problem::BlobUnknown, "not found"));
+            }
             return Err(self.deny(request, &sender));
         }
         if !request.is_covered_by(&sender) {

@@ -125,6 +125,9 @@ impl Credentials {
     /// # Errors
     /// Returns a description of the problem that includes none of the file's content.
     pub(super) fn parse(bytes: &[u8]) -> Result<Credentials, String> {
+        if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
+            return Err("is encoded as UTF-16: save it as UTF-8".to_owned());
+        }
         let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
         let document: DockerConfig = serde_json::from_slice(bytes).map_err(|error| {
             format!("is not a dockerconfigjson (line {}, column {})", error.line(), error.column())

@@ -46,7 +46,15 @@ pub(super) fn warnings(config: &Config, r: &Reader) -> Vec<ConfigError> {
     });
     let users = config.auth.htpasswd.as_deref().and_then(|path| users::read(path).ok());
     let users = users.as_ref().and_then(users::name_warning).map(|why| r.describe("auth.htpasswd", why));
-    units.chain(ignored).chain(proxies).chain(files).chain(users).collect()
+    let scans = config.scan.repos.iter().filter_map(|pattern| upstream_without_prefix(&pattern.to_string()));
+    let scans = scans.map(|why| r.describe("scan.repos", why));
+    units.chain(ignored).chain(proxies).chain(files).chain(users).chain(scans).collect()
+}
+
+/// A pushed repository may start with a domain too, so this is only probably a mistake.
+fn upstream_without_prefix(pattern: &str) -> Option<String> {
+    pattern.split_once('/').filter(|(first, _)| first.contains('.') && !first.contains('*'))?;
+    Some(format!("{pattern:?} matches only pushed repositories: for cached images, write \"f/{pattern}\""))
 }
 
 fn skipped_certificates(key: &str, path: &str) -> Option<String> {

@@ -372,6 +372,8 @@ fn a_setting_that_is_ignored_or_probably_a_mistake_is_accepted_with_a_warning() 
         ("webhook.hostnames = 'trow.test'", Some("is ignored, because webhook.listen is not set")),
         ("kubernetes.namespace = 'trow'", Some("is ignored, because kubernetes.statefulset is not set")),
         ("\u{feff}audit = { keep = '6M', max_size = '10M' }\r\ngc.interval = '10m'\r\n", None),
+        ("scan = { enabled = true, repos = ['docker.io/**'] }", Some("write \"f/docker.io/**\"")),
+        ("scan = { enabled = true, repos = ['f/docker.io/**', 'team/**'] }", None),
         ("audit.keep = '1h30m'\nscrub.interval = '6min'", None),
     ] {
         let warnings = load(toml, &[], vec![]).unwrap().warnings;

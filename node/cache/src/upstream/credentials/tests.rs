@@ -169,3 +169,12 @@ fn a_byte_order_mark_is_ignored() {
         parse("\u{feff}{\"auths\": {\"a.test\": {\"username\": \"u\", \"password\": \"p\"}}}\r\n").unwrap();
     assert_eq!(user(file.find(&name("a.test/app"), false)), "u:p");
 }
+
+#[test]
+fn a_file_in_utf_16_is_rejected_with_that_reason() {
+    let text = "\u{feff}{\"auths\": {}}".encode_utf16();
+    for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+        let bytes = Vec::from_iter(text.clone().flat_map(to_bytes));
+        assert!(Credentials::parse(&bytes).unwrap_err().contains("UTF-16"));
+    }
+}
