@@ -120,6 +120,9 @@ impl Cli {
         let command = help::grouped(without_empty_variables(Cli::command()));
         let arguments = help::with_connection_flags_last(&command, std::env::args_os().collect());
         let typed = command.get_matches_from(arguments);
+        if !output::is_wide(&typed) {
+            trow_cli::table::fit_to_terminal();
+        }
         Cli::from_arg_matches(&typed).unwrap_or_else(|error| error.exit())
     }
 
@@ -215,6 +218,8 @@ mod tests {
             "serve --check --config trow.toml --join a:1 --join b:1 --bootstrap-expect 3 --webhook-listen 127.0.0.1:1",
             "dev --nodes 5 --base-port 6000 --data-dir d --config f --output json",
             "dev stop n2 n3 --data-dir d",
+            "dev --demo -o wide",
+            "tag add staging/app@sha256:0123456789ab prod/app:v1",
             "dev start n3",
             "dev restart",
             "cluster init --out dir",

@@ -24,6 +24,8 @@ mod policy_size;
 mod previews;
 #[path = "program/run.rs"]
 mod run;
+#[path = "program/tags.rs"]
+mod tags;
 #[path = "program/team.rs"]
 mod team;
 #[path = "program/team_images.rs"]

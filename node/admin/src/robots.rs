@@ -284,11 +284,14 @@ fn document(view: &View, auth: &Auth, name: &str, robot: &Robot) -> Result<Robot
         |recipient: &Permissions| (!recipient.is_admin()).then_some("is no longer an administrator");
     let (owner, disabled) =
         (Owner::of(view, &ObjectName::Robot(name.to_owned()))?, robot.secret.is_disabled());
+    let (rules, name) = (auth.parts().rules.get()?, format!("{ROBOT_PREFIX}{name}"));
+    let caller = RobotCaller { name: name.clone(), groups: robot.groups.clone(), expires_at: None };
     Ok(RobotAccount {
+        rules: Some(rules.permissions(Caller::Robot(Arc::new(caller))).caller_rules()),
         disabled,
         locked: owner.as_ref().is_some_and(|owner| owner.is_locked),
         source: owner.map(|owner| owner.source),
-        name: format!("{ROBOT_PREFIX}{name}"),
+        name,
         groups: robot.groups.clone(),
         expires_at: robot.secret.expires_at.filter(|_| !disabled).and_then(rfc3339),
         expired: robot.secret.expires_at.is_some_and(|end| end <= now()),
@@ -301,11 +304,7 @@ fn document(view: &View, auth: &Auth, name: &str, robot: &Robot) -> Result<Robot
         created_at: rfc3339(robot.created_at),
         created_by: robot.created_by.clone(),
         secret_issued_to: robot.secret.recipient.as_ref().map(|recipient| recipient.name.clone()),
-        rotation_reason: recipients::rotation_reason(
-            (view, auth, &auth.parts().rules.get()?),
-            secrets,
-            lost_permission,
-        )?,
+        rotation_reason: recipients::rotation_reason((view, auth, &rules), secrets, lost_permission)?,
         scoped: None,
     })
 }

@@ -9,10 +9,12 @@ use futures::StreamExt as _;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use trow_api_admin::endpoints::scan::{
-    GetImageScan, GetScanAnalysis, GetScanDecision, GetScanSbom, GetScanStatus, PollScanQueue, RequestScan,
-    SearchVulnerabilities, SubmitScan,
+    GetImageScan, GetScanAnalysis, GetScanDecision, GetScanOverview, GetScanPackages, GetScanSbom,
+    GetScanStatus, PollScanQueue, RequestScan, SearchVulnerabilities, SubmitScan,
 };
+use trow_api_admin::types::contents::Sbom;
 use trow_api_admin::types::policy::DEFAULT_NAMESPACE;
+use trow_api_admin::types::scan::search::ScanOverview;
 use trow_api_admin::types::scan::worker::{Accepted, DOCUMENT_MAX, ScanQueue};
 use trow_api_admin::types::scan::{ImageScan, ScanDecision, ScanStatus};
 use trow_api_admission::Explainer;
@@ -46,6 +48,8 @@ pub(crate) fn routes(routes: &mut Scope<'_, Scanning>) {
     routes.add(decision);
     routes.add(sbom);
     routes.add(search);
+    routes.add(overview);
+    routes.add(packages);
     routes.add(status);
     routes.add(poll);
     routes.add(submit);
@@ -124,6 +128,15 @@ async fn search(r: Request<SearchVulnerabilities, Scanning>) -> Result<Body, Res
         Ok(Body::from_stream(ReceiverStream::new(lines).map(encode)))
     })
     .await
+}
+
+async fn overview(r: Request<GetScanOverview, Scanning>) -> Result<ScanOverview, AdminError> {
+    let tracking = in_use_tracking(&r.metadata.local(), r.state.gc)?;
+    Ok(r.state.scans.overview(&r.permissions, tracking).await?)
+}
+
+async fn packages(r: Request<GetScanPackages, Scanning>) -> Result<Sbom, Response> {
+    respond(&r, async { Ok(r.state.scans.packages(&r.permissions, r.parameters()?).await?) }).await
 }
 
 async fn status(r: Request<GetScanStatus, Scanning>) -> Result<ScanStatus, AdminError> {

@@ -155,7 +155,9 @@ async fn purge_all(client: &Client, images: &Selection) -> Result<CachePurgeResp
 
 fn format_list(all: &CachedImageList) -> String {
     let mut table =
-        Table::new(["REPOSITORY", "TAG", "DIGEST", "SIZE", "CACHED", "NODES", "PINNED", "IDLE", "RECORDED"]);
+        Table::new(["REPOSITORY", "TAG", "DIGEST", "SIZE", "CACHED", "NODES", "PINNED", "IDLE", "RECORDED"])
+            .times(&["RECORDED"])
+            .droppable(&["RECORDED", "NODES", "DIGEST", "SIZE", "IDLE"]);
     for image in &with_platforms(&all.images) {
         let size = |bytes| if image.blobs == 0 { "-".to_owned() } else { human_bytes(bytes) };
         table.row([

@@ -69,7 +69,8 @@ fn report(done: &ApprovalResponse, common: &Common) -> Result<(), Failure> {
 }
 
 fn format_list(list: &CooldownList) -> String {
-    let mut images = Table::new(["REPOSITORY", "TAG", "AGE", "MINIMUM", "REMAINING", "PULLS", "DIGEST"]);
+    let mut images = Table::new(["REPOSITORY", "TAG", "AGE", "MINIMUM", "REMAINING", "PULLS", "DIGEST"])
+        .droppable(&["PULLS", "MINIMUM", "DIGEST"]);
     for image in &list.images {
         images.row([
             image.repository.clone(),
@@ -92,7 +93,7 @@ fn format_list(list: &CooldownList) -> String {
         ));
     }
     if !list.approvals.is_empty() {
-        let mut approvals = Table::new(["APPROVED", "BY", "AT", "REASON"]);
+        let mut approvals = Table::new(["APPROVED", "BY", "AT", "REASON"]).times(&["AT"]);
         for one in &list.approvals {
             approvals.row([
                 format!("{}@{}", one.repository, one.digest),

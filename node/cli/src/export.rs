@@ -3,7 +3,7 @@
 //! All names are resolved before anything is written. The registry is not modified.
 
 mod check;
-mod discover;
+pub(crate) mod discover;
 pub(crate) mod download;
 mod earlier;
 mod image_list;

@@ -2,12 +2,14 @@
 
 use std::str::FromStr;
 
-use trow_api_admin::endpoints::browse::ResolveName;
+use trow_api_admin::endpoints::browse::{ResolveName, Search};
+use trow_api_admin::types::browse::DigestKind;
 use trow_api_admin::types::target::Target;
-use trow_raft_types::RepoName;
+use trow_raft_types::{Reference, RepoName};
 
 use super::client::{ClientError, address, block_on};
 use super::common::Common;
+use super::digest_prefix::DigestPrefix;
 use super::failure::Failure;
 
 /// `[HOST/]REPO`, optionally with a tag or a digest.
@@ -16,6 +18,8 @@ pub struct ImageName {
     text: String,
     /// The meaning of the text, given that a first segment with a port is a host and any other is not.
     literal: Target,
+    /// An abbreviated digest, which the other fields omit.
+    prefix: Option<DigestPrefix>,
 }
 
 impl FromStr for ImageName {
@@ -24,11 +28,15 @@ impl FromStr for ImageName {
     fn from_str(text: &str) -> Result<ImageName, String> {
         let text =
             ["docker://", "oci://"].iter().find_map(|scheme| text.strip_prefix(scheme)).unwrap_or(text);
+        let abbreviated = text.split_once('@').and_then(|(name, digest)| {
+            Some((name, Some(digest.parse::<DigestPrefix>().ok().filter(|it| it.whole().is_none())?)))
+        });
+        let (text, prefix) = abbreviated.unwrap_or((text, None));
         let literal = match text.split_once('/') {
             Some((first, rest)) if is_certainly_host(first) => Target::parse_any(rest)?,
             _ => Target::parse_any(text)?,
         };
-        Ok(ImageName { text: text.to_owned(), literal })
+        Ok(ImageName { text: text.to_owned(), literal, prefix })
     }
 }
 
@@ -40,19 +48,36 @@ fn is_certainly_host(first: &str) -> bool {
 impl ImageName {
     /// Returns whether the name has neither a tag nor a digest.
     pub(crate) fn is_repository(&self) -> bool {
-        self.literal.reference.is_none()
+        self.literal.reference.is_none() && self.prefix.is_none()
     }
 
     /// Returns the name without the host. It must not be in the pull-through cache.
     pub(crate) fn resolve(&self, common: &Common) -> Result<Target, Failure> {
         self.literal.clone().unless_cached().map_err(Failure::Usage)?;
-        self.ask(common, false)
+        self.with_digest(self.ask(common, false)?, common)
     }
 
     /// Like [`ImageName::resolve`], but also finds cached images, by their upstream names and prefixes too.
     pub(crate) fn resolve_any(&self, common: &Common) -> Result<Target, Failure> {
         // Earlier versions reject the parameter `cached`.
-        self.ask(common, true).or_else(|_| self.ask(common, false))
+        self.with_digest(self.ask(common, true).or_else(|_| self.ask(common, false))?, common)
+    }
+
+    /// Completes an abbreviated digest from the manifests of the repository.
+    fn with_digest(&self, target: Target, common: &Common) -> Result<Target, Failure> {
+        let Some(prefix) = &self.prefix else { return Ok(target) };
+        let found = common.call(Search { q: prefix.to_string() })?;
+        if !found.complete {
+            return Err(Failure::Failed(format!(
+                "too many repositories have {prefix}: use the whole digest"
+            )));
+        }
+        let manifests = found
+            .digests
+            .iter()
+            .filter(|it| it.kind == DigestKind::Manifest && it.repos.contains(&target.repo));
+        let digest = prefix.select(manifests.map(|it| it.digest), target.repo.as_str())?;
+        Ok(Target::of(&target.repo, Reference::Digest(digest)))
     }
 
     /// Only the server knows its other host names, its prefixes and its repositories.
@@ -94,8 +119,9 @@ impl ImageName {
     pub(crate) fn repository(&self) -> Result<&ImageName, Failure> {
         if !self.is_repository() {
             return Err(Failure::Usage(format!(
-                "expected a repository without a tag or a digest, not {}",
-                self.text
+                "expected a repository without a tag or a digest, not {}{}",
+                self.text,
+                self.prefix.as_ref().map(|prefix| format!("@{prefix}")).unwrap_or_default()
             )));
         }
         Ok(self)

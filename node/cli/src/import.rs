@@ -8,7 +8,7 @@ mod conflicts;
 mod naming;
 mod plan;
 mod push;
-mod signatures;
+pub(crate) mod signatures;
 mod visibility;
 
 use std::path::PathBuf;

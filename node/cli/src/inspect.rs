@@ -123,12 +123,16 @@ fn format_report(
         .annotations
         .iter()
         .for_each(|(key, value)| annotations.optional_row([key, value].map(|text| Some(text.clone()))));
-    let mut attached = Table::new(["ATTACHED", "DIGEST", "SIZE", "PUSHED", "BY"]);
+    let mut attached = Table::new(["ATTACHED", "DIGEST", "SIZE", "PUSHED", "BY"])
+        .times(&["PUSHED"])
+        .digests(&["DIGEST"])
+        .droppable(&["BY"]);
     for one in &details.attached {
         let [kind, digest, size] = [one.label(), one.digest.to_string(), human_bytes(one.bytes)].map(Some);
         attached.optional_row([kind, digest, size, one.at.clone(), Some(one.by.clone())]);
     }
-    let mut moves = Table::new(["EARLIER IMAGE", "TAGGED", "BY"]);
+    let mut moves =
+        Table::new(["EARLIER IMAGE", "TAGGED", "BY"]).times(&["TAGGED"]).digests(&["EARLIER IMAGE"]);
     for one in &details.moves {
         let deleted = if one.exists { "" } else { " (deleted)" };
         moves.optional_row([
@@ -195,7 +199,10 @@ fn joined(items: impl Iterator<Item = String>, separator: &str) -> Option<String
 }
 
 fn platforms(details: &ImageDetails) -> Table {
-    let mut table = Table::new(["PLATFORM", "DIGEST", "SIZE", "NEW", "BUILT"]);
+    let mut table = Table::new(["PLATFORM", "DIGEST", "SIZE", "NEW", "BUILT"])
+        .times(&["BUILT"])
+        .digests(&["DIGEST"])
+        .droppable(&["BUILT"]);
     for part in &details.image.platforms {
         let inside = part.inside.as_ref();
         table.optional_row([

@@ -21,6 +21,7 @@ mod connect_error;
 mod cooldown;
 mod credential_provider;
 mod delete;
+mod digest_prefix;
 pub mod escape;
 mod export;
 pub mod failure;
@@ -115,7 +116,7 @@ pub enum Command {
     Delete(delete::Delete),
     /// Restore a deleted tag, manifest or repository within gc.grace
     Undelete(delete::Undelete),
-    /// Show the history of a tag or roll it back
+    /// Tag or promote an image, show the history of a tag, or roll it back
     #[command(subcommand)]
     Tag(tag::Tag),
     /// Inspect and run garbage collection

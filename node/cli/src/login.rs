@@ -149,6 +149,7 @@ impl Login {
                 "SERVER must not contain a name or a password: use --user".to_owned(),
             ));
         }
+        let text = without_console_path(text);
         if text.contains("://") {
             return address::parse("SERVER", text);
         }
@@ -224,4 +225,33 @@ fn warn_if_overridden(base: &Url) {
         _ => return,
     };
     note(&format_args!("warning: commands do not use this login while {cause}"));
+}
+
+/// People paste the address of a console page.
+fn without_console_path(server: &str) -> &str {
+    let host = server.find("://").map_or(0, |at| at + "://".len());
+    let is_console =
+        |at: &usize| matches!(server[at + "/ui".len()..].chars().next(), None | Some('/' | '?' | '#'));
+    server[host..]
+        .match_indices("/ui")
+        .map(|(at, _)| host + at)
+        .find(is_console)
+        .map_or(server, |at| &server[..at])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_address_of_a_console_page_names_its_registry() {
+        for (typed, server) in [
+            ("https://r.test/ui/images/a/ui/b:1", "https://r.test"),
+            ("r.test:5000/proxy/ui", "r.test:5000/proxy"),
+            ("https://ui/", "https://ui/"),
+            ("https://r.test/uint", "https://r.test/uint"),
+        ] {
+            assert_eq!(without_console_path(typed), server);
+        }
+    }
 }

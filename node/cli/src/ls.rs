@@ -25,7 +25,8 @@ const DESCRIPTION_SHOWN: usize = 50;
 /// `trow ls`.
 #[derive(Debug, Args)]
 pub struct Ls {
-    /// List the images of this pushed or cached repository instead of all pushed repositories
+    /// List the images of this pushed or cached repository, or else the repositories below this prefix
+    #[arg(value_parser = |text: &str| text.trim_end_matches('/').parse::<ImageName>())]
     repo: Option<ImageName>,
     /// List only matching repositories or tags; * matches any text
     #[arg(long = "match", value_name = "PATTERN")]
@@ -64,9 +65,35 @@ enum Sort {
 impl Ls {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match &self.repo {
-            None => self.repositories(),
-            Some(name) => self.images(name.repository()?.resolve_any(&self.common)?.repo),
+            None => self.repositories(self.pattern.clone()),
+            Some(name) => {
+                let repo = name.repository()?.resolve_any(&self.common)?.repo;
+                self.images(repo.clone()).or_else(|failure| self.below(&repo, failure))
+            }
         }
+    }
+
+    /// Lists the repositories below `prefix` if it is not a visible repository itself. Otherwise returns `failure`.
+    fn below(&self, prefix: &RepoName, failure: Failure) -> Result<(), Failure> {
+        let count = |pattern: String| {
+            let request =
+                ListRepositories { pattern: Some(pattern), n: Some(1), ..ListRepositories::default() };
+            self.common.call(request).ok().map(|list| list.total)
+        };
+        let pattern = format!("{prefix}/*");
+        if !matches!(failure, Failure::Failed(_) | Failure::Usage(_))
+            || count(pattern.clone()).unwrap_or(0) == 0
+            || count(prefix.to_string()) != Some(0)
+        {
+            return Err(failure);
+        }
+        // A script expects images in the JSON, and these flags apply to images.
+        if self.common.output == Output::Json || self.untagged || self.pattern.is_some() {
+            return Err(Failure::Failed(format!(
+                "{prefix} is a prefix: list its repositories with `trow ls --match '{pattern}'`"
+            )));
+        }
+        self.repositories(Some(pattern))
     }
 
     /// Returns the size of the next page after `listed` rows, or `None` if no more are wanted.
@@ -75,7 +102,7 @@ impl Ls {
         (wanted > 0).then_some(wanted.min(PAGE_MAX))
     }
 
-    fn repositories(&self) -> Result<(), Failure> {
+    fn repositories(&self, pattern: Option<String>) -> Result<(), Failure> {
         let order = Some(match self.sort {
             Sort::Pushed => RepositoryOrder::Pushed,
             Sort::Name => RepositoryOrder::Name,
@@ -83,7 +110,7 @@ impl Ls {
             Sort::Pulled => RepositoryOrder::Pulled,
         });
         let page =
-            |n, after| self.common.call(ListRepositories { pattern: self.pattern.clone(), order, n, after });
+            |n, after| self.common.call(ListRepositories { pattern: pattern.clone(), order, n, after });
         let mut list = page(self.page_size(0), self.after.clone())?;
         while let Some(n) = self.page_size(list.repos.len()).filter(|_| list.next.is_some()) {
             let more = page(Some(n), list.next.take())?;
@@ -138,7 +165,9 @@ impl Ls {
 
 fn format_repositories(list: &RepositoryList) -> String {
     let mut table =
-        Table::new(["REPOSITORY", "TYPE", "TAGS", "SIZE", "NEWEST TAG", "PUSHED", "PULLED", "DESCRIPTION"]);
+        Table::new(["REPOSITORY", "TYPE", "TAGS", "SIZE", "NEWEST TAG", "PUSHED", "PULLED", "DESCRIPTION"])
+            .times(&["PUSHED"])
+            .droppable(&["DESCRIPTION", "PULLED", "TYPE", "TAGS", "SIZE"]);
     for repo in &list.repos {
         let newest = repo.newest.as_ref();
         table.optional_row([
@@ -166,6 +195,18 @@ fn format_images(list: &ImageList, is_cached: bool) -> String {
         "PULLED",
         "ATTACHED",
         "DESCRIPTION",
+    ])
+    .times(&["PUSHED", "CACHED"])
+    .digests(&["DIGEST"])
+    .droppable(&[
+        "DESCRIPTION",
+        "PULLED",
+        "BY",
+        "ATTACHED",
+        "PLATFORMS OR TYPE",
+        "SIZE",
+        "PUSHED",
+        "CACHED",
     ]);
     for image in &list.images {
         let platforms: Vec<&str> =
@@ -173,7 +214,7 @@ fn format_images(list: &ImageList, is_cached: bool) -> String {
         let tags: Vec<&str> = image.tags.iter().map(|tag| tag.as_str()).collect();
         table.optional_row([
             first_names(&tags, image.tag_count),
-            // An untagged image can only be named by its whole digest.
+            // Other clients can name an untagged image only by its whole digest.
             Some(if tags.is_empty() { image.digest.to_string() } else { short_digest(&image.digest) }),
             first_names(&platforms, image.platform_count)
                 .filter(|_| image.kind == IMAGE)

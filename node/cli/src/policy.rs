@@ -253,7 +253,7 @@ fn check_allowed(decided: &ExplainResponse) -> Result<(), Failure> {
 }
 
 fn table(decisions: &[ImageDecision]) -> Table {
-    let mut table = Table::new(["IMAGE", "DECISION", "MODE", "RULE", "REASON"]);
+    let mut table = Table::new(["IMAGE", "DECISION", "MODE", "RULE", "REASON"]).droppable(&["RULE"]);
     for decision in decisions {
         table.row([
             decision.name.clone(),

@@ -151,7 +151,7 @@ impl WhoUses {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let found = self.common.call(ListImageUsers { image: self.image.clone() })?;
         self.common.print(&found, |found| {
-            let mut table = Table::new(["WORKLOAD", "DIGEST", "SEEN"]);
+            let mut table = Table::new(["WORKLOAD", "DIGEST", "SEEN"]).times(&["SEEN"]).digests(&["DIGEST"]);
             for one in &found.users {
                 let seen = match one.gone_ms {
                     Some(ms) => format!("{} ago", human_duration(ms)),

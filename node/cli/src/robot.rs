@@ -179,8 +179,12 @@ fn table(list: &RobotList) -> String {
         "CREATED BY",
         "SECRET ISSUED TO",
         "SOURCE",
-    ]);
-    let mut scoped = Table::new(["NAME", "PERMISSIONS", "EXPIRES", "OLD SECRET UNTIL", "SECRET ISSUED TO"]);
+    ])
+    .times(&["EXPIRES", "OLD SECRET UNTIL"])
+    .droppable(&["CREATED BY", "SOURCE", "SECRET ISSUED TO", "OLD SECRET UNTIL"]);
+    let mut scoped = Table::new(["NAME", "PERMISSIONS", "EXPIRES", "OLD SECRET UNTIL", "SECRET ISSUED TO"])
+        .times(&["EXPIRES", "OLD SECRET UNTIL"])
+        .droppable(&["SECRET ISSUED TO", "OLD SECRET UNTIL"]);
     for one in &list.robots {
         let expires = one.expires_at.as_deref().unwrap_or("never");
         let expires = match (one.disabled, one.expired) {

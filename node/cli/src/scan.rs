@@ -103,7 +103,7 @@ fn format_status(status: &ScanStatus) -> String {
         ("results", Some(status.results.to_string())),
         ("failed", Some(status.failed.to_string())),
     ])];
-    let mut failures = Table::new(["FAILED IMAGE", "TIME", "CAUSE"]);
+    let mut failures = Table::new(["FAILED IMAGE", "TIME", "CAUSE"]).times(&["TIME"]);
     for failure in &status.failures {
         failures.optional_row(
             [failure.image.clone(), clock::timestamp(failure.at), failure.why.clone()].map(Some),

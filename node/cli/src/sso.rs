@@ -123,7 +123,9 @@ fn rechecked(user: &SsoUserSummary) -> Option<String> {
 
 fn table(list: &SsoUserList) -> String {
     let mut table =
-        Table::new(["NAME", "STATE", "GROUPS", "TOKENS", "LAST LOGIN", "VALID UNTIL", "RECHECKED"]);
+        Table::new(["NAME", "STATE", "GROUPS", "TOKENS", "LAST LOGIN", "VALID UNTIL", "RECHECKED"])
+            .times(&["LAST LOGIN", "VALID UNTIL", "RECHECKED"])
+            .droppable(&["RECHECKED", "TOKENS", "GROUPS", "LAST LOGIN"]);
     for user in &list.users {
         let (name, state, tokens) = (user.name.clone(), user.state.clone(), user.token_count.to_string());
         table.optional_row([

@@ -77,7 +77,8 @@ fn members(status: &ClusterStatus) -> Table {
     let mut members = Table::new([
         "NAME", "ID", "ZONE", "ROLE", "STATE", "CLIENT", "PEER", "APPLIED", "SEEN", "MISSING", "FREE",
         "UPLOADS",
-    ]);
+    ])
+    .droppable(&["UPLOADS", "PEER", "ID", "APPLIED", "ZONE", "CLIENT", "SEEN"]);
     for member in &status.members {
         members.row([
             member.name.clone(),

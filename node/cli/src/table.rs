@@ -1,18 +1,45 @@
 //! Text tables: every column is as wide as its widest cell.
 
+mod fit;
+
 use console::{Alignment, measure_text_width, pad_str};
 
 use super::escape::escape;
+use fit::Columns;
+pub use fit::fit_to_terminal;
+
+/// The space between two columns.
+const GAP: &str = "  ";
 
 /// A header and its rows.
+#[derive(Clone)]
 pub struct Table {
     rows: Vec<Vec<String>>,
+    columns: Columns,
 }
 
 impl Table {
     /// Creates an empty table with these columns.
     pub fn new<const N: usize>(head: [&str; N]) -> Self {
-        Table { rows: vec![head.map(str::to_owned).to_vec()] }
+        Table { rows: vec![head.map(str::to_owned).to_vec()], columns: Columns::default() }
+    }
+
+    /// Names the columns whose times a terminal shows relative to now.
+    pub(crate) fn times(mut self, heads: &'static [&'static str]) -> Self {
+        self.columns.times = heads;
+        self
+    }
+
+    /// Names the columns whose digests a narrow terminal abbreviates.
+    pub(crate) fn digests(mut self, heads: &'static [&'static str]) -> Self {
+        self.columns.digests = heads;
+        self
+    }
+
+    /// Names the columns that a narrow terminal may omit, least important first.
+    pub fn droppable(mut self, heads: &'static [&'static str]) -> Self {
+        self.columns.droppable = heads;
+        self
     }
 
     /// Adds a row.
@@ -45,32 +72,33 @@ impl Table {
 pub(crate) fn fields<'l>(all: impl IntoIterator<Item = (&'l str, Option<String>)>) -> String {
     let row =
         |(label, value): (&str, Option<String>)| Some(vec![label.to_owned(), escape(&value?).into_owned()]);
-    Table { rows: all.into_iter().filter_map(row).collect() }.to_string()
+    Table { rows: all.into_iter().filter_map(row).collect(), columns: Columns::default() }.to_string()
+}
+
+impl Table {
+    fn widths(&self) -> Vec<usize> {
+        let cells = |column: usize| self.rows.iter().filter_map(move |row| row.get(column));
+        let width = |column| cells(column).map(|cell| measure_text_width(cell)).max().unwrap_or(0);
+        (0..self.rows.first().map_or(0, Vec::len)).map(width).collect()
+    }
+
+    fn aligned(&self) -> String {
+        let widths = self.widths();
+        let line = |row: &Vec<String>| {
+            let cells =
+                row.iter().zip(&widths).map(|(cell, width)| pad_str(cell, *width, Alignment::Left, None));
+            Vec::from_iter(cells).join(GAP).trim_end().to_owned()
+        };
+        Vec::from_iter(self.rows.iter().map(line)).join("\n")
+    }
 }
 
 impl std::fmt::Display for Table {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let columns = self.rows.first().map_or(0, Vec::len);
-        let width = |column: usize| {
-            self.rows
-                .iter()
-                .filter_map(|row| row.get(column))
-                .map(|cell| measure_text_width(cell))
-                .max()
-                .unwrap_or(0)
-        };
-        let widths: Vec<usize> = (0..columns).map(width).collect();
-        for (number, row) in self.rows.iter().enumerate() {
-            let cells: Vec<String> = row
-                .iter()
-                .zip(&widths)
-                .map(|(cell, width)| pad_str(cell, *width, Alignment::Left, None).into_owned())
-                .collect();
-            let line = cells.join("  ");
-            let end = if number + 1 < self.rows.len() { "\n" } else { "" };
-            write!(f, "{}{end}", line.trim_end())?;
-        }
-        Ok(())
+        f.write_str(&match fit::terminal_width() {
+            Some(width) => self.clone().fitted(width, std::time::SystemTime::now()),
+            None => self.aligned(),
+        })
     }
 }
 

@@ -89,7 +89,9 @@ impl Token {
 }
 
 pub(crate) fn table(tokens: &[TokenSummary]) -> String {
-    let mut table = Table::new(["TOKEN", "LIMITED TO", "EXPIRES", "CREATED", "LAST USED"]);
+    let mut table = Table::new(["TOKEN", "LIMITED TO", "EXPIRES", "CREATED", "LAST USED"])
+        .times(&["EXPIRES", "CREATED", "LAST USED"])
+        .droppable(&["CREATED", "LAST USED"]);
     for token in tokens {
         let expires = token
             .expires_at

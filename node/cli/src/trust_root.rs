@@ -121,7 +121,7 @@ fn refresh(common: &Common) -> Result<(), Failure> {
 }
 
 fn format_list(list: &TrustRootList) -> String {
-    let mut table = Table::new(["NAME", "SOURCE", "AGE", "USED", "DIGEST"]);
+    let mut table = Table::new(["NAME", "SOURCE", "AGE", "USED", "DIGEST"]).droppable(&["DIGEST"]);
     for root in &list.roots {
         let used = if root.is_used { "yes" } else { "no" }.to_owned();
         table.row([

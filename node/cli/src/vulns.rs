@@ -4,7 +4,7 @@ use clap::Args;
 use serde::Serialize;
 use trow_api_admin::client::IntoCall as _;
 use trow_api_admin::endpoints::scan::SearchVulnerabilities;
-use trow_api_admin::types::scan::search::{AffectedImage, Coverage, SearchLine};
+use trow_api_admin::types::scan::search::{AffectedImage, Coverage, SearchLine, Vulnerability};
 
 use super::client::block_on;
 use super::common::Common;
@@ -28,7 +28,13 @@ pub struct Vulns {
     /// List only the images of workloads that run or will run; needs `cluster: [view]`
     #[arg(long)]
     running: bool,
-    /// Number of images to list [default: all matches of a search, or else 50]
+    /// Consider only the findings that have a fix
+    #[arg(long)]
+    fixable: bool,
+    /// List each vulnerability with its numbers of images and workloads
+    #[arg(long, conflicts_with_all = ["id", "package"])]
+    by_id: bool,
+    /// Number of images or vulnerabilities to list [default: all matches of a search, or else 50]
     #[arg(long, short = 'n', value_name = "N")]
     limit: Option<usize>,
     #[command(flatten)]
@@ -38,18 +44,28 @@ pub struct Vulns {
 #[derive(Default, Serialize)]
 struct Matches {
     images: Vec<AffectedImage>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    vulnerabilities: Option<Vec<Vulnerability>>,
     coverage: Coverage,
 }
 
 impl Vulns {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let Vulns { id, package, running, limit, common } = self;
+        let Vulns { id, package, running, fixable, by_id, limit, common } = self;
         let is_search = id.is_some() || package.is_some();
-        let request =
-            SearchVulnerabilities { id, package, running, n: limit.or((!is_search).then_some(WORST_SHOWN)) };
+        let request = SearchVulnerabilities {
+            id,
+            package,
+            running,
+            fixable,
+            by_id,
+            n: limit.or((!is_search).then_some(WORST_SHOWN)),
+        };
         let (client, mut found, waiting) =
             (common.server.client()?, Matches::default(), spinner("searching".to_owned()));
-        let on_line = |SearchLine { image, coverage }| {
+        found.vulnerabilities = by_id.then(Vec::new);
+        let on_line = |SearchLine { image, vulnerability, coverage }| {
+            found.vulnerabilities.iter_mut().zip(vulnerability).for_each(|(all, one)| all.push(one));
             found.images.extend(image);
             coverage.into_iter().for_each(|coverage| found.coverage = coverage);
         };
@@ -59,13 +75,15 @@ impl Vulns {
             return Err(Failure::Unavailable("the search was interrupted: try again".to_owned()));
         }
         let printed = common.print(&found, |found| {
-            let table = if is_search { packages(&found.images) } else { worst(&found.images) }.unless_empty();
-            let omitted = found.coverage.matches.saturating_sub(found.images.len() as u64);
-            let mut lines = vec![if found.coverage.matches == 0 {
-                "No searched image matches.".to_owned()
-            } else {
-                table
-            }];
+            let (table, listed, total) = match &found.vulnerabilities {
+                Some(all) => (by_vulnerability(all), all.len(), found.coverage.totals.total()),
+                None if is_search => (packages(&found.images), found.images.len(), found.coverage.matches),
+                None => (worst(&found.images, fixable), found.images.len(), found.coverage.matches),
+            };
+            let omitted = total.saturating_sub(listed as u64);
+            let mut lines =
+                vec![if total == 0 { "No searched image matches.".to_owned() } else { table.unless_empty() }];
+            lines.extend(fixable.then(|| "Findings without a fix are omitted.".to_owned()));
             lines.extend((omitted > 0).then(|| format!("{omitted} more: raise --limit to list them.")));
             lines.extend(found.coverage.sentences(running).iter().map(|it| escape(it).into_owned()));
             lines.join("\n")
@@ -74,16 +92,36 @@ impl Vulns {
     }
 }
 
-fn worst(images: &[AffectedImage]) -> Table {
+fn by_vulnerability(all: &[Vulnerability]) -> Table {
+    let mut table =
+        Table::new(["VULNERABILITY", "SEVERITY", "IMAGES", "WORKLOADS", "FIX", "PACKAGES", "TITLE"])
+            .droppable(&["TITLE", "PACKAGES"]);
+    for it in all {
+        table.optional_row([
+            Some(it.id.clone()),
+            Some(it.severity.to_string()),
+            Some(it.images.to_string()),
+            it.workload_count(),
+            Some(it.fix()),
+            Some(Vec::from_iter(it.packages.iter().map(String::as_str)).join(", ")),
+            Some(it.title.clone()).filter(|title| !title.is_empty()),
+        ]);
+    }
+    table
+}
+
+fn worst(images: &[AffectedImage], only_fixable: bool) -> Table {
     let mut table = Table::new(["IMAGE", "VULNERABILITIES", "USED BY"]);
     for image in images {
-        table.optional_row([Some(image.name()), Some(image.summary.to_string()), image.used_by()]);
+        let summary = if only_fixable { image.summary.only_fixable() } else { image.summary.clone() };
+        table.optional_row([Some(image.name()), Some(summary.to_string()), image.used_by()]);
     }
     table
 }
 
 fn packages(images: &[AffectedImage]) -> Table {
-    let mut table = Table::new(["IMAGE", "PACKAGE", "VULNERABILITY", "FIXED IN", "USED BY"]);
+    let mut table =
+        Table::new(["IMAGE", "PACKAGE", "VULNERABILITY", "FIXED IN", "USED BY"]).droppable(&["FIXED IN"]);
     for image in images {
         for it in &image.packages {
             let source = Some(&it.package.source).filter(|it| !it.is_empty()).map(|it| format!(" ({it})"));

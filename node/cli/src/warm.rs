@@ -191,7 +191,7 @@ fn record(rows: &mut [Row], event: WarmEvent) {
 }
 
 fn table(rows: &[Row]) -> Table {
-    let mut table = Table::new(["IMAGE", "BLOBS", "SIZE", "DIGEST"]);
+    let mut table = Table::new(["IMAGE", "BLOBS", "SIZE", "DIGEST"]).droppable(&["DIGEST", "BLOBS"]);
     for row in rows {
         let failed = row.error.as_ref().map(|error| format!("FAILED: {error}"));
         let stale = row.stale.as_ref().map(|why| format!(" (stale: {why})")).unwrap_or_default();

@@ -16,6 +16,7 @@ mod image;
 mod inventory;
 mod metrics;
 mod names;
+mod overview;
 mod pulled;
 mod purge;
 mod queue;
@@ -78,6 +79,7 @@ pub struct ScanParts {
 pub struct Scans {
     parts: Arc<ScanParts>,
     inventory: CachedCount<Arc<Inventory>>,
+    counted: CachedCount<Arc<overview::Counted>>,
     readers: Arc<Semaphore>,
     /// Lets reviews decompress one report at a time, without waiting behind searches.
     review_reader: Arc<Semaphore>,
@@ -92,10 +94,14 @@ pub struct Scans {
 impl Scans {
     /// Creates the node's part. It starts no task.
     pub fn new(parts: ScanParts) -> Scans {
+        let parts = Arc::new(parts);
         let (settings, names) = (parts.settings.clone(), parts.resolver.clone());
+        let list = move |view: &View| Inventory::read(view, &settings, &names);
+        let count = list.clone();
         Scans {
-            inventory: CachedCount::new(move |view| Inventory::read(view, &settings, &names).map(Arc::new)),
-            parts: Arc::new(parts),
+            inventory: CachedCount::new(move |view| list(view).map(Arc::new)),
+            counted: CachedCount::new(move |view| overview::Counted::read(view, &count(view)?).map(Arc::new)),
+            parts,
             readers: Arc::new(Semaphore::new(READERS)),
             review_reader: Arc::new(Semaphore::new(1)),
             submissions: Arc::new(Semaphore::new(1)),

@@ -3,8 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use trow_api_admin::endpoints::scan::{FindingOrder, GetImageScan, GetScanSbom, RequestScan};
+use trow_api_admin::endpoints::scan::{
+    FindingOrder, GetImageScan, GetScanPackages, GetScanSbom, RequestScan,
+};
 use trow_api_admin::types::browse::ImageSummary;
+use trow_api_admin::types::contents::{Package, Sbom};
 use trow_api_admin::types::platform::Platform;
 use trow_api_admin::types::scan::{ImageScan, PlatformScan, ScanSummary};
 use trow_api_oci::ByteStream;
@@ -23,6 +26,8 @@ use crate::{ScanError, Scans};
 
 /// The message for an image without parts.
 pub(crate) const NOT_AN_IMAGE: &str = "only container images for Linux can be scanned";
+/// The number of packages that a response lists.
+const PACKAGES_MAX: usize = 1000;
 
 impl Scans {
     /// Returns the results of an image.
@@ -89,6 +94,7 @@ impl Scans {
         for scan in results.iter().filter_map(|it| it.scan.as_ref()).filter(|_| query.n != Some(0)) {
             findings.extend(self.report(&scan.report).await?.findings.into_iter().map(without_purl));
         }
+        findings.retain(|it| !query.fixable || it.fixed_in.is_some());
         let total = findings.len() as u64;
         let findings = sorted(findings, query.order.unwrap_or_default()).into_iter();
         let findings = findings.skip(query.after.unwrap_or(0)).take(query.n.unwrap_or(usize::MAX)).collect();
@@ -136,6 +142,38 @@ impl Scans {
             || ScanError::NotFound(format!("the image has not been scanned: run `trow scan image {name}`"));
         let scan = part.result(&self.parts.metadata.local())?.scan.ok_or_else(unscanned)?;
         self.open(&scan.sbom).await
+    }
+
+    /// Returns the packages of all scanned platforms of an image.
+    ///
+    /// # Errors
+    /// Fails if the caller may not pull the image, or if none of its platforms has a readable result.
+    pub async fn packages(
+        &self,
+        permissions: &Permissions,
+        query: GetScanPackages,
+    ) -> Result<Sbom, ScanError> {
+        self.check_enabled()?;
+        self.is_stale().await;
+        let (repo, digest) = self.resolve(permissions, &query.name, None).await?;
+        let parts = self.parts_of(&repo, digest, None).await?;
+        let results = image::results(&self.parts.metadata.local(), &parts)?;
+        if results.iter().all(|it| it.scan.is_none()) {
+            return Err(ScanError::NotFound("the image has not been scanned".to_owned()));
+        }
+        let mut all = BTreeSet::new();
+        for scan in results.iter().filter_map(|it| it.scan.as_ref()) {
+            let packages = self.report(&scan.report).await?.packages.into_iter();
+            all.extend(packages.map(|it| Package {
+                name: it.name,
+                version: Some(it.version),
+                license: None,
+            }));
+        }
+        let (total, part) = (all.len() as u64, query.package.unwrap_or_default().trim().to_lowercase());
+        all.retain(|it| it.name.to_lowercase().contains(&part));
+        let (matching, packages) = (all.len() as u64, all.into_iter().take(PACKAGES_MAX).collect());
+        Ok(Sbom { format: "CycloneDX".to_owned(), total, matching, packages })
     }
 
     /// Returns the analysis of a manifest, for the worker.

@@ -1,7 +1,8 @@
 //! Searches the results of all images. There is no index: a search reads each report, running images first.
 
+mod by_id;
 mod filter;
-mod scope;
+pub(crate) mod scope;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -13,13 +14,14 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use trow_api_admin::endpoints::scan::SearchVulnerabilities;
 use trow_api_admin::types::images::InUseTracking;
-use trow_api_admin::types::scan::ScanSummary;
 use trow_api_admin::types::scan::search::{Coverage, SearchLine};
 use trow_api_policy::access::{ClusterPermission, Permissions};
 use trow_api_policy::vulnerability::Counts;
+use trow_raft_consensus::blocking;
 
 use crate::records::Worker;
 use crate::{ScanError, Scans};
+use by_id::Tally;
 use filter::Filter;
 use scope::{Candidate, candidates};
 
@@ -42,7 +44,13 @@ impl Scans {
         tracking: InUseTracking,
     ) -> Result<mpsc::Receiver<SearchLine>, ScanError> {
         self.check_enabled()?;
-        let filter = Arc::new(Filter::new(query.id.as_deref(), query.package.as_deref())?);
+        let filter = Filter::new(query.id.as_deref(), query.package.as_deref())?;
+        let filter = Arc::new(Filter { needs_fix: query.fixable, ..filter });
+        if query.by_id && !filter.is_empty() {
+            return Err(ScanError::Invalid(
+                "a list by ID cannot be combined with an ID or a package".to_owned(),
+            ));
+        }
         let running = permissions.decide_cluster(ClusterPermission::View).map(|_| tracking);
         let who = permissions.caller().name();
         match running {
@@ -69,51 +77,81 @@ impl Scans {
         let coverage = Coverage { id, package, is_limited, running, stale, ..coverage };
 
         let (this, (sender, receiver)) = (self.clone(), mpsc::channel(16));
-        let limit = query.n.map_or(u64::MAX, |n| n as u64);
-        tokio::spawn(async move { this.send_matches(candidates, filter, limit, coverage, sender).await });
+        let (limit, tally) = (query.n.unwrap_or(usize::MAX), query.by_id.then(Tally::default));
+        tokio::spawn(
+            async move { this.send_matches(candidates, filter, (limit, tally), coverage, sender).await },
+        );
         Ok(receiver)
     }
 
+    /// Sends up to `limit` matching images, or with a `tally` their vulnerabilities.
     async fn send_matches(
         &self,
         candidates: Vec<Candidate>,
         filter: Arc<Filter>,
-        limit: u64,
+        (limit, mut tally): (usize, Option<Tally>),
         mut coverage: Coverage,
         lines: mpsc::Sender<SearchLine>,
     ) -> Option<()> {
         let database =
             Worker::read(&self.parts.metadata.local()).ok()?.and_then(|worker| worker.state.database);
-        let examined = candidates.into_iter().map(|candidate| self.examine(candidate, filter.clone()));
+        let by_id = tally.is_some();
+        let examined = candidates.into_iter().map(|candidate| self.examine(candidate, filter.clone(), by_id));
         let (mut examined, mut reported) = (stream::iter(examined).buffered(CONCURRENCY), Instant::now());
         while let Some(candidate) = examined.next().await.filter(|_| !lines.is_closed()) {
             candidate.count(&mut coverage, database);
-            let Candidate { image, is_aside, .. } = candidate;
-            let is_match = if filter.is_empty() {
-                !is_without_findings(&image.summary)
-            } else {
-                image.package_count > 0
-            };
+            let Candidate { image, is_aside, findings, .. } = candidate;
+            let is_match = filter.matches(&image);
             coverage.idle_matches.extend((is_match && is_aside).then(|| image.name()));
             let is_match = is_match && !is_aside;
             coverage.matches += u64::from(is_match);
-            if is_match && coverage.matches <= limit {
-                lines.send(SearchLine { image: Some(image), coverage: None }).await.ok()?;
+            match &mut tally {
+                Some(tally) if is_match => tally.add(&image, findings),
+                None if is_match && filter.is_empty() => {
+                    coverage.totals += filter.counts(&image.summary);
+                    coverage.fixable += image.summary.fixable;
+                }
+                _ => {}
+            }
+            if is_match && !by_id && coverage.matches <= limit as u64 {
+                lines.send(SearchLine { image: Some(image), ..SearchLine::default() }).await.ok()?;
             } else if reported.elapsed() >= PROGRESS_INTERVAL {
-                lines.send(SearchLine { image: None, coverage: Some(coverage.clone()) }).await.ok()?;
+                lines
+                    .send(SearchLine { coverage: Some(coverage.clone()), ..SearchLine::default() })
+                    .await
+                    .ok()?;
                 reported = Instant::now();
             }
         }
-        lines
-            .send(SearchLine { image: None, coverage: Some(Coverage { is_complete: true, ..coverage }) })
-            .await
-            .ok()
+        if let Some(tally) = tally {
+            let knows_workloads = coverage.running.is_some_and(|it| it != InUseTracking::Off);
+            let all = blocking(move || tally.finish(knows_workloads)).await;
+            coverage.totals = all.iter().map(|it| it.severity).collect();
+            coverage.fixable = all.iter().filter(|it| it.fixable_images > 0).map(|it| it.severity).collect();
+            for one in all.into_iter().take(limit) {
+                lines.send(SearchLine { vulnerability: Some(one), ..SearchLine::default() }).await.ok()?;
+            }
+        }
+        let coverage = Some(Coverage { is_complete: true, ..coverage });
+        lines.send(SearchLine { coverage, ..SearchLine::default() }).await.ok()
     }
 
-    /// Adds the matching packages to an image. If a report is unreadable, the image counts as not scanned.
-    async fn examine(&self, mut candidate: Candidate, filter: Arc<Filter>) -> Candidate {
+    /// Adds the matching packages to an image, or if `by_id` is set its findings. If a report is unreadable, the image
+    /// counts as not scanned.
+    async fn examine(&self, mut candidate: Candidate, filter: Arc<Filter>, by_id: bool) -> Candidate {
         let image = &mut candidate.image;
-        if filter.is_empty() || filter.needs_finding() && image.summary.counts == Counts::default() {
+        if (by_id || filter.needs_finding()) && filter.counts(&image.summary) == Counts::default() {
+            return candidate;
+        }
+        if filter.is_empty() {
+            for report in candidate.reports.iter().filter(|_| by_id) {
+                match self.report(report).await {
+                    Ok(report) => {
+                        candidate.findings.extend(report.findings.into_iter().filter(|it| filter.keeps(it)))
+                    }
+                    Err(_) => image.summary.is_scanned = false,
+                }
+            }
             return candidate;
         }
         let mut packages = BTreeSet::new();
@@ -130,9 +168,4 @@ impl Scans {
         image.packages = packages.into_iter().take(PACKAGES_MAX).collect();
         candidate
     }
-}
-
-/// An image with a gap is listed among the affected ones, because nothing is known about it.
-fn is_without_findings(summary: &ScanSummary) -> bool {
-    summary.counts == Counts::default() && summary.gaps.is_empty()
 }

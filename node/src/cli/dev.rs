@@ -149,7 +149,8 @@ impl Dev {
                 print_json(&document)
             }
             Output::Table => {
-                let mut table = Table::new(["NODE", "ID", "PID", "CLIENT", "PEER", "OPS", "WEBHOOK", "DATA"]);
+                let mut table = Table::new(["NODE", "ID", "PID", "CLIENT", "PEER", "OPS", "WEBHOOK", "DATA"])
+                    .droppable(&["DATA", "WEBHOOK", "PEER", "OPS"]);
                 for node in nodes {
                     let planned = node.planned();
                     table.row([

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use trow_raft_types::Digest;
 
 use crate::endpoint::{Access, Binary, Empty, Json, JsonLines, endpoint};
-use crate::types::scan::search::SearchLine;
+use crate::types::contents::Sbom;
+use crate::types::scan::search::{ScanOverview, SearchLine};
 use crate::types::scan::worker::{Accepted, Poll, ScanQueue, Submission};
 use crate::types::scan::{ImageScan, ScanDecision, ScanStatus};
 
@@ -21,6 +22,9 @@ pub struct GetImageScan {
     pub host: Option<String>,
     /// The sort order of the findings. The default is `severity`.
     pub order: Option<FindingOrder>,
+    /// Return only the findings that have a fix.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fixable: bool,
     /// The number of findings to return. The default is all.
     pub n: Option<usize>,
     /// The number of findings to skip.
@@ -91,10 +95,38 @@ pub struct SearchVulnerabilities {
     /// List only the images of Kubernetes workloads that run or will run.
     #[serde(default)]
     pub running: bool,
-    /// The number of images to list. Further matches are only counted. The default is all.
+    /// Consider only the findings that have a fix.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fixable: bool,
+    /// List each vulnerability with its numbers of images and workloads, instead of the images. Cannot be combined with
+    /// `id` or `package`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_id: bool,
+    /// The number of images or vulnerabilities to list. Further ones are only counted. The default is all.
     pub n: Option<usize>,
 }
 endpoint!(SearchVulnerabilities: GET "scan/search", Access::Authenticated, Empty => JsonLines<SearchLine>);
+
+/// Counts the images with critical findings, and lists the worst five.
+///
+/// Covers the running images if they are tracked and the caller has `view`, and otherwise all images. Either are limited
+/// to the repositories that the caller may pull from. Unlike a search, it returns a recent count without waiting.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct GetScanOverview {}
+endpoint!(GetScanOverview: GET "scan/overview", Access::Authenticated, Empty => Json<ScanOverview>);
+
+/// Lists the packages that the scanner found in an image.
+///
+/// Requires a login and pull permission. It has no licenses: see `GET scan/sbom` for the whole document.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetScanPackages {
+    /// A pushed or upstream image, with a tag or a digest.
+    pub name: String,
+    /// List only the packages whose name contains this text.
+    pub package: Option<String>,
+}
+endpoint!(GetScanPackages: GET "scan/packages", Access::Authenticated, Empty => Json<Sbom>);
 
 /// Returns the state of the scan worker, its queue and its failures.
 #[derive(Clone, Debug, Serialize, JsonSchema)]

@@ -118,6 +118,9 @@ pub struct RobotAccount {
     pub name: String,
     /// The groups that the account belongs to.
     pub groups: Vec<String>,
+    /// The rules of the access policy that apply to it. Absent for a scoped account.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules: Option<Vec<CallerRule>>,
     /// The expiry time of the secret (RFC 3339). Null if it never expires.
     pub expires_at: Option<String>,
     /// Whether the secret has expired.

@@ -84,6 +84,9 @@ pub struct NewestTag {
     pub at: Option<String>,
     /// The user who set the tag.
     pub by: String,
+    /// Whether that user moved the tag back to one of its earlier images.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rolled_back: bool,
 }
 
 /// The response to `GET images`.
@@ -125,7 +128,7 @@ pub struct ImageSummary {
     pub pushed_at: Option<String>,
     /// The user who set the tag or pushed the image.
     pub by: String,
-    /// The user who undeleted that tag. `pushed_at` and `by` then describe the first push of the image.
+    /// The user who undeleted that tag, or rolled it back. `pushed_at` and `by` then describe the first push of the image.
     #[serde(default)]
     pub restored_by: Option<String>,
     /// Up to 512 bytes of `org.opencontainers.image.description`, from an annotation or a label. Requires pull permission.

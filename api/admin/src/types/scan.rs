@@ -50,6 +50,12 @@ impl ScanSummary {
         sample.into_iter().chain(missing).chain(self.gaps.iter().map(Gap::to_string)).chain(age).collect()
     }
 
+    /// Returns the summary without the findings that have no fix.
+    #[must_use]
+    pub fn only_fixable(&self) -> ScanSummary {
+        ScanSummary { counts: self.fixable, ..self.clone() }
+    }
+
     /// Returns whether a complete and recent scan found nothing.
     pub fn is_clean(&self) -> bool {
         self.counts == Counts::default() && self.caveats().is_empty()

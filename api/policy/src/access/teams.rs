@@ -149,6 +149,22 @@ impl AccessRules {
         restriction.repos.iter().map(scope_of).collect()
     }
 
+    /// Returns the principals of the `manage` rules that overlap the team's repositories. Each group has the members
+    /// that the policy lists.
+    pub fn members_of(&self, team: &TeamScope) -> BTreeMap<String, Vec<String>> {
+        let rules = self.manage_rules.iter().map(|it| &self.policy.rules[it.index]);
+        let rules = rules.filter(|rule| rule.repos.iter().any(|pattern| team.overlaps(&pattern.to_glob())));
+        let members = |who: &Principal| {
+            let groups = self
+                .policy
+                .groups
+                .iter()
+                .filter(|it| matches!(who, Principal::Group(name) if *name == it.name));
+            groups.flat_map(|group| &group.members).map(ToString::to_string).collect()
+        };
+        rules.flat_map(|rule| &rule.who).map(|who| (who.to_string(), members(who))).collect()
+    }
+
     /// Describes who manages which part of these repositories, for a comparison of two policies. The set is empty
     /// if nobody manages any of them.
     pub fn managers_of(&self, restriction: &Restriction) -> BTreeSet<String> {

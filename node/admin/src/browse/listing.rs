@@ -73,8 +73,9 @@ impl Listing {
         };
         let Some(row) = view.tag(repo, tag)? else { return Ok(None) };
         let first_push = is_undeleted(&row).then(|| view.manifest(repo, &row.digest)).transpose()?.flatten();
+        let rolled_back = first_push.is_none() && is_rolled_back(&row);
         let (at, by) = first_push.map_or((row.at, row.by), |manifest| (manifest.pushed_at, manifest.by));
-        Ok(Some((NewestTag { tag: tag.clone(), at: rfc3339(at), by }, row.at)))
+        Ok(Some((NewestTag { tag: tag.clone(), at: rfc3339(at), by, rolled_back }, row.at)))
     }
 
     /// Returns the image with the most recently set tag.
@@ -163,6 +164,11 @@ fn untagged(view: &View, repo: &RepoName, limit: usize) -> Result<Option<Listing
 /// Returns whether the tag was last set by an undelete. Its row then has the original time but the restoring user.
 pub(super) fn is_undeleted(tag: &TagRow) -> bool {
     tag.push_order().index != tag.revision
+}
+
+/// Returns whether the tag was last moved back to one of its earlier images.
+pub(super) fn is_rolled_back(tag: &TagRow) -> bool {
+    tag.history.iter().any(|earlier| earlier.digest == tag.digest)
 }
 
 /// Returns whether the tag only names an attachment of an image in this repository.

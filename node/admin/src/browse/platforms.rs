@@ -17,7 +17,7 @@ use super::attached::KindCache;
 use super::blob_source::BlobSource;
 use super::descriptions::Description;
 use super::last_pulls;
-use super::listing::is_undeleted;
+use super::listing::{is_rolled_back, is_undeleted};
 use super::manifests::{DESCRIPTION, Manifest, ManifestReader, Platform, truncate};
 
 const PLATFORMS_MAX: usize = 64;
@@ -153,10 +153,10 @@ fn describe(
 }
 
 impl ListEntry {
-    /// Shows when and by whom the tag was set. For an undeleted tag, the image's first push is shown instead.
+    /// Shows when and by whom the tag was set. For an undeleted or rolled back tag, the image's first push is shown instead.
     pub(super) fn set_tag(&mut self, tag: TagRow) {
         let image = &mut self.image;
-        match is_undeleted(&tag) {
+        match is_undeleted(&tag) || is_rolled_back(&tag) {
             true => image.restored_by = Some(tag.by),
             false => (image.pushed_at, image.by) = (crate::blob::rfc3339(tag.at), tag.by),
         }

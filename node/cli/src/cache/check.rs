@@ -38,7 +38,8 @@ pub(crate) fn failure(check: &CacheCheck, remedy: &str) -> Option<Failure> {
 }
 
 fn table(check: &CacheCheck) -> Table {
-    let mut table = Table::new(["IMAGE", "PLATFORMS", "PROBLEM", "WORKLOADS"]);
+    let mut table =
+        Table::new(["IMAGE", "PLATFORMS", "PROBLEM", "WORKLOADS"]).droppable(&["PLATFORMS", "WORKLOADS"]);
     for image in &check.images {
         let (shown, rest) = image.workloads.split_at(image.workloads.len().min(WORKLOADS_SHOWN));
         let workloads = shown.join(", ") + if rest.is_empty() { "" } else { " and others" };

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use reqwest::RequestBuilder;
 use trow_api_oci::AdminToken;
+use trow_api_policy::access::robot::SECRET_PREFIX;
 
 /// The default locations of the admin token, for `trow serve`, `trow dev` and the Debian package.
 pub(super) const TOKEN_FILES: [&str; 3] =
@@ -71,6 +72,10 @@ impl Credentials {
         let may_be_admin_token =
             self.user.is_none() && !self.secret.contains('.') && !self.secret.starts_with("trow_");
         match &self.source {
+            Source::File(file) if self.user.is_none() && self.secret.starts_with(SECRET_PREFIX) => format!(
+                "{} has only the secret of a robot account: write it as robot+NAME:SECRET",
+                file.display()
+            ),
             Source::File(file) if may_be_admin_token => format!(
                 "the server rejected the admin token in {}: pass the admin.token from its cluster directory with \
                  --token-file",

@@ -63,7 +63,8 @@ impl Login {
             Some((user, file)) => {
                 let unreadable =
                     |error| Failure::Usage(format!("--password-file {}: {error}", file.display()));
-                let secret = std::fs::read_to_string(file).map_err(unreadable)?.trim().to_owned();
+                let text = std::fs::read_to_string(file).map_err(unreadable)?;
+                let secret = text.trim_start_matches('\u{feff}').trim().to_owned();
                 let source = Source::File(file.clone());
                 self.server.client_with(Some(Credentials { user: Some(user.clone()), secret, source }))?
             }

@@ -17,7 +17,10 @@ use crate::transfer::contents::{Contents, Repositories};
 use crate::transfer::{concurrently, progress};
 
 /// Returns the contents of the selected repositories, and of those that store attachments of selected images.
-pub async fn repositories(registry: &Registry, selection: &Selection) -> Result<Repositories, Failure> {
+pub(super) async fn repositories(
+    registry: &Registry,
+    selection: &Selection,
+) -> Result<Repositories, Failure> {
     let mut wanted: BTreeMap<RepoName, BTreeSet<Reference>> = BTreeMap::new();
     match selection {
         Selection::All => {
@@ -67,6 +70,18 @@ pub async fn repositories(registry: &Registry, selection: &Selection) -> Result<
         }
     }
     Ok(found.into_iter().map(|(repo, discovery)| (repo, discovery.contents)).collect())
+}
+
+/// Returns one image with its children, and the attachments in the same repository.
+pub(crate) async fn image(registry: &Registry, repo: &RepoName, digest: Digest) -> Result<Contents, Failure> {
+    let mut discovery = Discovery::default();
+    for tag in registry.tags(repo).await? {
+        if let Some(subject) = Subject::from_tag_name(&tag) {
+            discovery.attachment_tags.entry(subject).or_default().push(tag);
+        }
+    }
+    discovery.follow(registry, repo, BTreeSet::from([Reference::Digest(digest)])).await?;
+    Ok(discovery.contents)
 }
 
 /// The search in one repository.

@@ -184,7 +184,12 @@ impl Push<'_> {
         let condition = tag.and_then(|tag| self.conditions.get(&(self.repo.clone(), tag.clone()))).copied();
         let visibility = self.contents.visibility.get(&manifest.file.digest).copied();
         self.registry
-            .push_manifest(self.repo, manifest, bytes, ManifestOptions { tag, condition, order, visibility })
+            .push_manifest(
+                self.repo,
+                manifest,
+                bytes,
+                ManifestOptions { tag, condition, order: Some(order), visibility },
+            )
             .await
     }
 

@@ -48,7 +48,7 @@ impl PolicyCommands {
     pub(crate) fn history(&self, common: &Common) -> Result<(), Failure> {
         let history = common.call((self.kind.history)())?;
         let format = |history: &PolicyHistory| {
-            let mut table = Table::new(["REVISION", "SET AT", "SET BY", "SIZE"]);
+            let mut table = Table::new(["REVISION", "SET AT", "SET BY", "SIZE"]).times(&["SET AT"]);
             for one in &history.revisions {
                 let [at, by] =
                     [&one.at, &one.by].map(|text| escape(text.as_deref().unwrap_or("unknown")).into_owned());

@@ -19,7 +19,8 @@ fn text(status: &ReplicationStatus) -> String {
     if status.rules.is_empty() {
         return format!("{stale}There are no replication rules.");
     }
-    let mut table = Table::new(["RULE", "MODE", "FROM", "PHASE", "REPOSITORIES", "WAITING", "FAILED", "LAG"]);
+    let mut table = Table::new(["RULE", "MODE", "FROM", "PHASE", "REPOSITORIES", "WAITING", "FAILED", "LAG"])
+        .droppable(&["FROM", "MODE", "REPOSITORIES"]);
     for rule in &status.rules {
         table.row([
             rule.name.clone(),

@@ -190,7 +190,8 @@ fn format_scan(scan: &ImageScan, listed: &[Finding]) -> String {
 
 /// Returns a table with a row for each finding.
 pub(crate) fn findings_table(findings: &[Finding]) -> Table {
-    let mut table = Table::new(["VULNERABILITY", "SEVERITY", "PACKAGE", "FIXED IN", "TITLE"]);
+    let mut table =
+        Table::new(["VULNERABILITY", "SEVERITY", "PACKAGE", "FIXED IN", "TITLE"]).droppable(&["TITLE"]);
     for Finding { id, package, severity, fixed_in, title, .. } in findings {
         let start: String = title.chars().take(TITLE_SHOWN).collect();
         let title = if start.len() < title.len() { start + "…" } else { start };

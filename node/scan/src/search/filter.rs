@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use memchr::memmem;
-use trow_api_admin::types::scan::search::AffectedPackage;
-use trow_api_policy::vulnerability::{Finding, ID_MAX, Package, Report};
+use trow_api_admin::types::scan::ScanSummary;
+use trow_api_admin::types::scan::search::{AffectedImage, AffectedPackage};
+use trow_api_policy::vulnerability::{Counts, Finding, ID_MAX, Package, Report};
 
 use crate::ScanError;
 
@@ -12,29 +13,34 @@ use crate::ScanError;
 const TYPED_MAX: usize = 2048;
 
 /// The conditions of a search.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Filter {
     pub(super) id: Option<String>,
     /// Part of a name, in lower case.
     pub(super) package: Option<String>,
     /// Whether one word is both conditions, of which either must hold.
-    is_either: bool,
+    pub(super) is_either: bool,
+    /// Whether only findings with a fix count.
+    pub(super) needs_fix: bool,
 }
 
 impl Filter {
     pub(super) fn new(id: Option<&str>, package: Option<&str>) -> Result<Filter, ScanError> {
         let package = package.map(|text| package_name(&clean("package", text)?)).transpose()?;
         let Some(text) = id.map(|text| clean("id", text)).transpose()? else {
-            return Ok(Filter { id: None, package, is_either: false });
+            return Ok(Filter { id: None, package, is_either: false, needs_fix: false });
         };
         Ok(match (standard_id(&text)?, package) {
-            (Some(id), package) => Filter { id: Some(id), package, is_either: false },
-            (None, Some(package)) => {
-                Filter { id: Some(word("id", &text)?), package: Some(package), is_either: false }
-            }
+            (Some(id), package) => Filter { id: Some(id), package, is_either: false, needs_fix: false },
+            (None, Some(package)) => Filter {
+                id: Some(word("id", &text)?),
+                package: Some(package),
+                is_either: false,
+                needs_fix: false,
+            },
             (None, None) => {
                 let word = package_name(&text)?;
-                Filter { id: Some(word.clone()), package: Some(word), is_either: true }
+                Filter { id: Some(word.clone()), package: Some(word), is_either: true, needs_fix: false }
             }
         })
     }
@@ -45,7 +51,24 @@ impl Filter {
 
     /// Returns whether only an image with findings can match.
     pub(super) fn needs_finding(&self) -> bool {
-        self.id.is_some() && !self.is_either
+        self.needs_fix || self.id.is_some() && !self.is_either
+    }
+
+    pub(super) fn keeps(&self, finding: &Finding) -> bool {
+        !self.needs_fix || finding.fixed_in.is_some()
+    }
+
+    /// Returns the counts of the findings that it keeps.
+    pub(super) fn counts(&self, summary: &ScanSummary) -> Counts {
+        if self.needs_fix { summary.fixable } else { summary.counts }
+    }
+
+    /// Returns whether an examined image is listed. One with a gap is, because nothing is known about it.
+    pub(super) fn matches(&self, image: &AffectedImage) -> bool {
+        match self.is_empty() {
+            true => self.counts(&image.summary) != Counts::default() || !image.summary.gaps.is_empty(),
+            false => image.package_count > 0,
+        }
     }
 
     /// Returns the matching packages of a report.
@@ -80,7 +103,7 @@ impl Filter {
         if !self.needs_finding() {
             worst.extend(packages.iter().filter(|it| has_name(it)).map(|it| (without_purl(it), None)));
         }
-        for finding in findings.iter().filter(is_wanted) {
+        for finding in findings.iter().filter(|it| self.keeps(it)).filter(is_wanted) {
             let worst = worst.entry(without_purl(&finding.package)).or_default();
             *worst = worst.filter(|worst| worst.severity >= finding.severity).or(Some(finding));
         }
@@ -216,7 +239,12 @@ mod tests {
             "https://www.cve.org/CVERecord?id=CVE-2021-44228",
             "[CVE-2021-44228](https://example.com/cve-2021-44228/)",
         ] {
-            let expected = Filter { id: Some("CVE-2021-44228".to_owned()), package: None, is_either: false };
+            let expected = Filter {
+                id: Some("CVE-2021-44228".to_owned()),
+                package: None,
+                is_either: false,
+                needs_fix: false,
+            };
             assert_eq!(Filter::new(Some(typed), None).unwrap(), expected, "{typed}");
         }
         let advisory = Filter::new(Some("https://github.com/advisories/GHSA-jfh8-c2jp-5v3q"), None).unwrap();

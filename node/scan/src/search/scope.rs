@@ -4,22 +4,27 @@ use std::cmp::Reverse;
 use std::collections::HashSet;
 
 use trow_api_admin::endpoints::browse::sees_untagged;
+use trow_api_admin::types::platform::Platform;
 use trow_api_admin::types::scan::search::{
     AffectedImage, Coverage, NAMES_SHOWN, UnsearchedImage, UnsearchedReason,
 };
 use trow_api_oci::workloads::Users;
 use trow_api_policy::access::{ClusterPermission, Permissions};
+use trow_api_policy::vulnerability::Finding;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::Digest;
 
 use crate::image::{self, summarize};
-use crate::inventory::Inventory;
+use crate::inventory::{Image, Inventory};
 use crate::names::{may_read, pull_name};
+use crate::records::ScanResult;
 
 /// An image within the scope of a search.
 pub(super) struct Candidate {
     pub(super) image: AffectedImage,
     pub(super) reports: Vec<Digest>,
+    /// Empty unless they have been read for a list by ID.
+    pub(super) findings: Vec<Finding>,
     /// Whether a search of running images only mentions it, because no workload will start it.
     pub(super) is_aside: bool,
     separate_platforms: Vec<String>,
@@ -44,30 +49,12 @@ pub(super) fn candidates(
             continue;
         }
         let results = image::results(view, &it.parts)?;
-        let mut summary = summarize(&results);
-        // The platforms that workloads are known to use are searched separately. A new node pool can add any other.
-        let separate = match only_running {
-            true => it.used_platforms.as_deref(),
-            false => it.has_other_platforms.then_some(&[][..]),
-        };
-        if separate.is_some() {
-            summary.only_for =
-                it.parts.iter().flat_map(|part| &part.platform).map(ToString::to_string).collect();
-        }
-        let (is_sample, scans) = (summary.is_sample, || results.iter().flat_map(|it| &it.scan));
+        let (image, separate) = describe(it, &results, users, only_running);
+        let (is_sample, scans) = (image.summary.is_sample, || results.iter().flat_map(|it| &it.scan));
         all.push(Candidate {
-            image: AffectedImage {
-                repo: pull_name(&it.repo),
-                digest: it.digest,
-                tag: it.tag.clone(),
-                summary,
-                workloads: users.running.iter().cloned().collect(),
-                idle_workloads: users.idle.iter().cloned().collect(),
-                has_more_workloads: users.has_more,
-                packages: Vec::new(),
-                package_count: 0,
-            },
+            image,
             reports: scans().map(|it| it.report).collect(),
+            findings: Vec::new(),
             separate_platforms: separate.into_iter().flatten().map(ToString::to_string).collect(),
             is_aside: only_running && !it.is_running(),
             is_scannable: !it.parts.is_empty(),
@@ -102,6 +89,36 @@ pub(super) fn candidates(
         }
     }
     Ok((all, coverage))
+}
+
+/// Describes an image with these `users`. If its results omit platforms, also returns the ones that are listed separately.
+pub(crate) fn describe<'i>(
+    it: &'i Image,
+    results: &[ScanResult],
+    users: &Users,
+    only_running: bool,
+) -> (AffectedImage, Option<&'i [Platform]>) {
+    let mut summary = summarize(results);
+    // The platforms that workloads are known to use are searched separately. A new node pool can add any other.
+    let separate = match only_running {
+        true => it.used_platforms.as_deref(),
+        false => it.has_other_platforms.then_some(&[][..]),
+    };
+    if separate.is_some() {
+        summary.only_for = it.parts.iter().flat_map(|part| &part.platform).map(ToString::to_string).collect();
+    }
+    let image = AffectedImage {
+        repo: pull_name(&it.repo),
+        digest: it.digest,
+        tag: it.tag.clone(),
+        summary,
+        workloads: users.running.iter().cloned().collect(),
+        idle_workloads: users.idle.iter().cloned().collect(),
+        has_more_workloads: users.has_more,
+        packages: Vec::new(),
+        package_count: 0,
+    };
+    (image, separate)
 }
 
 impl Candidate {

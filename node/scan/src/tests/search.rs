@@ -165,3 +165,69 @@ async fn a_search_without_matches_says_what_it_rests_on() {
         }
     }
 }
+
+/// Returns each vulnerability with its numbers of images and workloads.
+async fn by_id(node: &Node, user: &str, mut query: Value) -> (Vec<(String, u64, Option<u64>)>, Coverage) {
+    query["by_id"] = true.into();
+    let query = serde_json::from_value(query).unwrap();
+    let mut lines = node.scans.search(permissions(user), query, InUseTracking::Fresh).await.unwrap();
+    let (mut found, mut coverage) = (Vec::new(), Coverage::default());
+    while let Some(line) = lines.recv().await {
+        found.extend(line.vulnerability.map(|it| (it.id, it.images, it.workloads)));
+        coverage = line.coverage.unwrap_or(coverage);
+    }
+    (found, coverage)
+}
+
+#[tokio::test]
+async fn a_list_by_id_counts_each_workload_once_and_only_for_a_caller_who_may_see_them() {
+    let node = populated().await;
+    let sidecar = node.put("a/app:sidecar", &image("g")).await;
+    node.run(sidecar, "Deployment shop/web").await;
+    node.scanned(sidecar, &["CVE-1"]).await;
+    let row = |id: &str, images, workloads| (id.to_owned(), images, workloads);
+    let (all, coverage) = by_id(&node, "root", json!({})).await;
+    assert_eq!(all, [row("CVE-1", 5, Some(2)), row("CVE-2", 1, Some(0))]);
+    assert_eq!((coverage.totals.critical, coverage.unscanned), (2, 1));
+    assert_eq!(by_id(&node, "root", json!({ "running": true })).await.0, [row("CVE-1", 2, Some(2))]);
+    let (first, coverage) = by_id(&node, "alice", json!({ "n": 1 })).await;
+    assert_eq!((first, coverage.totals.critical), (vec![row("CVE-1", 3, None)], 2));
+}
+
+#[tokio::test]
+async fn the_fixable_filter_omits_only_findings_without_a_fix() {
+    let node = Node::start().await;
+    for (name, ids) in [("a/app:mixed", &["CVE-1", "CVE-2"][..]), ("a/app:unfixed", &["CVE-1"])] {
+        let (digest, mut submission) = (node.put(name, &image(name)).await, node.submission(ids));
+        submission.report.as_mut().unwrap().findings[0].fixed_in = None;
+        node.scans.submit("worker", digest, submission).await.unwrap();
+    }
+    let all = search(&node, "root", json!({})).await.1;
+    assert_eq!((all.totals.critical, all.fixable.critical), (3, 1));
+    assert_eq!(names(&search(&node, "root", json!({ "fixable": true })).await.0), ["mixed"]);
+    assert!(search(&node, "root", json!({ "fixable": true, "id": "CVE-1" })).await.0.is_empty());
+    assert_eq!(by_id(&node, "root", json!({ "fixable": true })).await.0, [("CVE-2".to_owned(), 1, Some(0))]);
+}
+
+#[tokio::test]
+async fn the_overview_counts_what_a_search_finds_for_the_same_caller() {
+    let node = populated().await;
+    node.run(node.put("b/app:hidden", &image("h")).await, "Pod b/hidden").await;
+    for (user, tracking, only_running) in [
+        ("root", InUseTracking::Fresh, true),
+        ("root", InUseTracking::Off, false),
+        ("viewer", InUseTracking::Fresh, true),
+        ("alice", InUseTracking::Fresh, false),
+    ] {
+        let overview = node.scans.overview(&permissions(user), tracking).await.unwrap();
+        let (images, coverage) = search(&node, user, json!({ "running": only_running })).await;
+        assert_eq!(
+            (overview.only_running, overview.images, overview.critical, overview.unscanned, overview.hidden),
+            (only_running, coverage.images, coverage.matches, coverage.unscanned, coverage.hidden_running),
+            "{user}"
+        );
+        assert!(!images.is_empty() && overview.worst.len() == images.len(), "{user}");
+        assert!(overview.worst.iter().all(|it| it.workloads.is_empty() != only_running), "{user}");
+    }
+    assert!(node.scans.overview(&permissions("root"), InUseTracking::Stale).await.unwrap().may_lack_running);
+}

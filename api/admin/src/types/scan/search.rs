@@ -1,11 +1,11 @@
-//! Types for `GET scan/search`.
+//! Types for `GET scan/search` and `GET scan/overview`.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use trow_api_policy::vulnerability::{Package, Severity};
+use trow_api_policy::vulnerability::{Counts, Package, Severity};
 use trow_raft_types::{Digest, RepoName, Tag, clock};
 
 use super::{ScanSummary, database_age};
@@ -15,16 +15,84 @@ use crate::types::images::InUseTracking;
 /// The number of names that a phrase lists.
 pub const NAMES_SHOWN: usize = 10;
 
-/// A line of the response: a matching image, or the progress so far.
+/// A line of the response: a matching image, a vulnerability, or the progress so far.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "VulnerabilitySearchLine")]
 pub struct SearchLine {
     /// A matching image. Running images come first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<AffectedImage>,
+    /// With `by_id`, a vulnerability. The most severe come first, and among them those with the most workloads.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vulnerability: Option<Vulnerability>,
     /// The images that have been searched so far.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coverage: Option<Coverage>,
+}
+
+/// One vulnerability in all searched images.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Vulnerability {
+    /// Its ID.
+    pub id: String,
+    /// The highest severity among its findings.
+    pub severity: Severity,
+    /// A short description.
+    pub title: String,
+    /// The names of up to five affected packages.
+    pub packages: BTreeSet<String>,
+    /// The number of images that have it.
+    pub images: u64,
+    /// The number of those images in which each affected package has a fix.
+    pub fixable_images: u64,
+    /// The number of workloads that run those images or will. Null without `view`, or if they are not tracked.
+    pub workloads: Option<u64>,
+    /// Whether there may be further workloads.
+    pub has_more_workloads: bool,
+}
+
+impl Vulnerability {
+    /// Returns the number of workloads as text.
+    pub fn workload_count(&self) -> Option<String> {
+        self.workloads
+            .map(|count| format!("{}{count}", if self.has_more_workloads { "at least " } else { "" }))
+    }
+
+    /// Returns whether it has a fix, as text.
+    pub fn fix(&self) -> String {
+        match self.fixable_images {
+            0 => "no fix".to_owned(),
+            count if count == self.images => "available".to_owned(),
+            count => format!("for {count} of {} images", self.images),
+        }
+    }
+}
+
+/// The response to `GET scan/overview`. An image that is in several repositories counts in each.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ScanOverview {
+    /// Whether the numbers cover only the images that workloads run or will run.
+    pub only_running: bool,
+    /// The number of images.
+    pub images: u64,
+    /// The number of images with a critical finding.
+    pub critical: u64,
+    /// The number of images that lack a result, or that run but are not in this registry.
+    pub unscanned: u64,
+    /// The number of other images whose results have gaps, are old, or omit a platform.
+    pub incomplete: u64,
+    /// With `only_running`, the number of further images that the caller may not see.
+    pub hidden: u64,
+    /// With `only_running`, whether the list of running images may be incomplete or outdated.
+    pub may_lack_running: bool,
+    /// Whether any findings are the made-up ones of `trow dev --demo`.
+    pub has_samples: bool,
+    /// Up to five images with critical findings, worst first.
+    pub worst: Vec<AffectedImage>,
+    /// The time of the count in milliseconds since the Unix epoch.
+    pub counted_at: u64,
+    /// Whether the response may be outdated because no quorum confirmed it.
+    pub stale: bool,
 }
 
 /// An image that matches a search.
@@ -177,6 +245,10 @@ pub struct Coverage {
     pub idle_unscanned: u64,
     /// The number of matching images, including those that `n` omits.
     pub matches: u64,
+    /// Without `id` and `package`, the findings of the matching images added up, or with `by_id` the vulnerabilities.
+    pub totals: Counts,
+    /// The part of `totals` that has a fix.
+    pub fixable: Counts,
     /// The date of the oldest database among the results, in milliseconds since the Unix epoch.
     pub database: Option<u64>,
     /// Whether the caller may pull from only some repositories.

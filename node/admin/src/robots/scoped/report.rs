@@ -52,6 +52,7 @@ pub(super) fn describe(
         locked: false,
         name: format!("{ROBOT_PREFIX}{key}"),
         groups: Vec::new(),
+        rules: None,
         expires_at: rfc3339(account.secret.expires_at).filter(|_| !disabled),
         expired: account.secret.expires_at <= now,
         previous_until: account

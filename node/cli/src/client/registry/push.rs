@@ -6,13 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
-use reqwest::{Body, Method, StatusCode};
+use reqwest::{Body, Method, Response, StatusCode};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use trow_api_oci::http::headers::{PUSH_ORDER, SPARSE, VISIBILITY};
 use trow_layout::{Blob, BlobSource, Manifest};
 use trow_raft_types::command::TagCondition;
-use trow_raft_types::{RepoName, SourceOrder, Tag, Visibility};
+use trow_raft_types::{Digest, RepoName, SourceOrder, Tag, Visibility};
 
 use super::{Registry, below_v2, header, invalid_response, with_retries};
 use crate::failure::Failure;
@@ -26,8 +26,8 @@ pub struct ManifestOptions<'a> {
     pub tag: Option<&'a Tag>,
     /// The state that the tag must be in.
     pub condition: Option<TagCondition>,
-    /// The push order at the source.
-    pub order: SourceOrder,
+    /// The push order at the source, for a copy from another registry.
+    pub order: Option<SourceOrder>,
     /// The visibility of an imported upstream image. `None` leaves it unchanged.
     pub visibility: Option<Visibility>,
 }
@@ -61,15 +61,48 @@ impl Registry {
         .await
     }
 
+    /// Links a blob of the repository `from` into `repo`.
+    pub(crate) async fn mount_blob(
+        &self,
+        repo: &RepoName,
+        digest: Digest,
+        from: &RepoName,
+    ) -> Result<(), Failure> {
+        let path = format!("{repo}/blobs/uploads/?mount={digest}&from={from}");
+        let reply = with_retries(async || {
+            self.send(self.request(Method::POST, &path).header(CONTENT_LENGTH, 0)).await
+        });
+        let reply = reply.await?;
+        if reply.status() == StatusCode::CREATED {
+            return Ok(());
+        }
+        self.cancel_upload(&reply).await;
+        Err(Failure::Failed(format!(
+            "the registry did not mount {digest} from {from} into {repo}: check the image with `trow inspect`, and the \
+             quota with `trow quota list`"
+        )))
+    }
+
+    /// Uploads a blob from memory.
+    pub(crate) async fn push_small_blob(&self, repo: &RepoName, bytes: Bytes) -> Result<(), Failure> {
+        let path = format!("{repo}/blobs/uploads/?digest={}", Digest::sha256(&bytes));
+        let request = || self.request(Method::POST, &path).header(CONTENT_TYPE, "application/octet-stream");
+        with_retries(async || self.send(request().body(bytes.clone())).await).await.map(drop)
+    }
+
+    /// Ends the upload session that `started` has opened. If this fails, the session expires.
+    async fn cancel_upload(&self, started: &Response) {
+        if let Some(session) = header(started, "location").and_then(below_v2) {
+            let _ = self.send(self.request(Method::DELETE, session)).await;
+        }
+    }
+
     /// Checks that the login may push to `repo`, by starting an upload and cancelling it.
     pub async fn check_push(&self, repo: &RepoName) -> Result<(), Failure> {
         let start =
             || self.request(Method::POST, &format!("{repo}/blobs/uploads/")).header(CONTENT_LENGTH, 0);
         let reply = with_retries(async || self.send(start()).await).await?;
-        if let Some(session) = header(&reply, "location").and_then(below_v2) {
-            // If this fails, the session expires.
-            let _ = self.send(self.request(Method::DELETE, session)).await;
-        }
+        self.cancel_upload(&reply).await;
         Ok(())
     }
 
@@ -133,7 +166,7 @@ impl Registry {
         let path = format!("{repo}/manifests/{}{query}", manifest.file.digest);
         let headers = [
             Some((CONTENT_TYPE, manifest.media_type.clone())),
-            Some((PUSH_ORDER, order.to_string())),
+            order.map(|order| (PUSH_ORDER, order.to_string())),
             visibility.map(|visibility| (VISIBILITY, visibility.to_string())),
             manifest.is_sparse.then(|| (SPARSE, "true".to_owned())),
             condition.map(|condition| match condition {

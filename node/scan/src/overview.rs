@@ -1,0 +1,134 @@
+//! Counts the images with critical findings.
+//!
+//! All callers share one count per repository, so a request takes time only in proportion to the repositories.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
+
+use trow_api_admin::endpoints::browse::sees_untagged;
+use trow_api_admin::types::images::InUseTracking;
+use trow_api_admin::types::scan::search::{AffectedImage, ScanOverview};
+use trow_api_oci::workloads::Users;
+use trow_api_policy::access::{ClusterPermission, Permissions};
+use trow_raft_state::{StateError, View};
+use trow_raft_types::{Digest, RepoName, clock};
+
+use crate::inventory::Inventory;
+use crate::names::may_read;
+use crate::search::scope::describe;
+use crate::{ScanError, Scans, image, still_listing};
+
+/// The number of images that are listed.
+const WORST: usize = 5;
+/// A count younger than this many milliseconds is returned if a new one is not ready almost immediately.
+const RECENT: u64 = 60_000;
+/// How long a request waits for a new count, with and without a recent one.
+const WAIT: (Duration, Duration) = (Duration::from_millis(30), Duration::from_secs(2));
+
+/// The counts of all repositories.
+#[derive(Default)]
+pub(crate) struct Counted {
+    /// By repository, and by whether the images have a tag.
+    all: BTreeMap<(RepoName, bool), ScanOverview>,
+    running: BTreeMap<(RepoName, bool), (ScanOverview, Vec<Digest>)>,
+    /// The repositories of the running images that this registry does not have, where they are known.
+    missing: Vec<Option<RepoName>>,
+    knows_all_running: bool,
+    at: u64,
+}
+
+impl Counted {
+    /// Blocks.
+    pub(crate) fn read(view: &View, inventory: &Inventory) -> Result<Counted, StateError> {
+        let (mut counted, nobody) = (Counted::default(), Users::default());
+        for it in &inventory.images {
+            let (results, key) = (image::results(view, &it.parts)?, (it.repo.clone(), it.tag.is_some()));
+            if it.is_running() {
+                let (overview, digests) = counted.running.entry(key.clone()).or_default();
+                add(overview, &of_image(describe(it, &results, &it.users, true).0));
+                digests.push(it.digest);
+            }
+            add(counted.all.entry(key).or_default(), &of_image(describe(it, &results, &nobody, false).0));
+        }
+        let missing = inventory.missing.values().filter(|used| !used.users.running.is_empty());
+        let missing = missing.map(|used| used.repo.clone()).collect();
+        Ok(Counted { missing, knows_all_running: inventory.knows_all_running, at: clock::now(), ..counted })
+    }
+
+    fn visible_to(&self, permissions: &Permissions, tracking: InUseTracking) -> ScanOverview {
+        let is_visible = |(repo, is_tagged): &(RepoName, bool)| {
+            may_read(permissions, repo) && (*is_tagged || sees_untagged(permissions, repo))
+        };
+        let mut total = ScanOverview { counted_at: self.at, ..ScanOverview::default() };
+        if tracking == InUseTracking::Off || permissions.decide_cluster(ClusterPermission::View).is_none() {
+            self.all.iter().filter(|(key, _)| is_visible(key)).for_each(|(_, part)| add(&mut total, part));
+            return total;
+        }
+        let (visible, others): (Vec<_>, Vec<_>) = self.running.iter().partition(|(key, _)| is_visible(key));
+        let mut hidden: HashSet<&Digest> = others.into_iter().flat_map(|(_, (_, digests))| digests).collect();
+        for (_, (part, digests)) in visible {
+            add(&mut total, part);
+            digests.iter().for_each(|digest| _ = hidden.remove(digest));
+        }
+        let is_hidden =
+            |repo: &&Option<RepoName>| repo.as_ref().is_some_and(|repo| !may_read(permissions, repo));
+        let hidden_missing = self.missing.iter().filter(is_hidden).count() as u64;
+        let missing = self.missing.len() as u64 - hidden_missing;
+        ScanOverview {
+            only_running: true,
+            images: total.images + missing,
+            unscanned: total.unscanned + missing,
+            hidden: hidden.len() as u64 + hidden_missing,
+            may_lack_running: !self.knows_all_running || tracking != InUseTracking::Fresh,
+            ..total
+        }
+    }
+}
+
+fn of_image(image: AffectedImage) -> ScanOverview {
+    let summary = &image.summary;
+    ScanOverview {
+        images: 1,
+        critical: u64::from(summary.counts.critical > 0),
+        unscanned: u64::from(!summary.is_scanned),
+        incomplete: u64::from(
+            summary.is_scanned
+                && !summary.is_sample
+                && !(summary.caveats().is_empty() && summary.only_for.is_empty()),
+        ),
+        has_samples: summary.is_sample,
+        worst: Vec::from_iter((summary.counts.critical > 0).then_some(image)),
+        ..ScanOverview::default()
+    }
+}
+
+fn add(total: &mut ScanOverview, part: &ScanOverview) {
+    total.images += part.images;
+    total.critical += part.critical;
+    total.unscanned += part.unscanned;
+    total.incomplete += part.incomplete;
+    total.has_samples |= part.has_samples;
+    total.worst.extend(part.worst.iter().cloned());
+    // The order of the inventory would show which images are running.
+    total.worst.sort_by_cached_key(|it| (Reverse(it.summary.counts), it.name()));
+    total.worst.truncate(WORST);
+}
+
+impl Scans {
+    /// Returns the counts of the images that the caller may see.
+    ///
+    /// # Errors
+    /// Fails if scanning is disabled, or if the first count takes long.
+    pub async fn overview(
+        &self,
+        permissions: &Permissions,
+        tracking: InUseTracking,
+    ) -> Result<ScanOverview, ScanError> {
+        self.check_enabled()?;
+        let (stale, metadata) = (self.is_stale().await, &self.parts.metadata);
+        let is_recent = self.counted.last().is_some_and(|last| clock::now().abs_diff(last.at) < RECENT);
+        let counted = self.counted.get(metadata, if is_recent { WAIT.0 } else { WAIT.1 }).await;
+        Ok(ScanOverview { stale, ..counted.ok_or_else(still_listing)?.visible_to(permissions, tracking) })
+    }
+}
