@@ -130,6 +130,18 @@ impl Cluster {
 
     /// Starts a cluster with `trow dev`. Its nodes can be killed and restarted individually.
     pub async fn dev(plan: Plan) -> Result<Self> {
+        let (cluster, _) = Cluster::start_dev(plan, false).await?;
+        cluster.wait("healthy", Duration::from_secs(120)).await?;
+        Ok(cluster)
+    }
+
+    /// Starts a cluster with `trow dev --demo`, which ignores the plan's settings. Also returns its login link.
+    pub async fn demo(plan: Plan) -> Result<(Self, String)> {
+        let (cluster, printed) = Cluster::start_dev(plan, true).await?;
+        Ok((cluster, printed["demo"]["login_url"].as_str().context("a login link")?.to_owned()))
+    }
+
+    async fn start_dev(plan: Plan, is_demo: bool) -> Result<(Self, Value)> {
         let (root, ports) = (tempdir(&plan.below)?, Ports::take());
         let data_dir = root.path().join("dev");
         let config = root.path().join("trow.toml");
@@ -143,8 +155,7 @@ impl Cluster {
             .args(["dev", "--output", "json", "--nodes", &plan.nodes.to_string()])
             .args(["--base-port", &ports.base().to_string(), "--data-dir"])
             .arg(&data_dir)
-            .arg("--config")
-            .arg(&config)
+            .arg(if is_demo { "--demo".to_owned() } else { format!("--config={}", config.display()) })
             .envs(plan.env.iter().map(|(k, v)| (k, v)))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -164,8 +175,7 @@ impl Cluster {
             nodes.push(adopted(row, root.path())?);
         }
         let cluster = Cluster { nodes, admin, dev: Some(dev), plan, ports, root: Some(root), done: false };
-        cluster.wait("healthy", Duration::from_secs(120)).await?;
-        Ok(cluster)
+        Ok((cluster, table))
     }
 
     /// Adds a joining node, without starting it.

@@ -21,15 +21,16 @@ pub fn docs() -> Result<()> {
     Ok(())
 }
 
-/// Writes the README's screenshots of the console.
+/// Writes the screenshots of the console for the README and the manual.
 pub fn screenshot() -> Result<()> {
-    let (dir, pictures) =
-        (workspace::target_dir()?.join("console"), ["console-image.png", "console-denial.png"]);
-    for picture in pictures {
+    let dir = workspace::target_dir()?.join("console");
+    let pictures = ["overview", "image", "history", "tags", "vulnerabilities", "denial"]
+        .map(|name| format!("console-{name}.png"));
+    for picture in &pictures {
         let _ = fs::remove_file(dir.join(picture));
     }
-    run_scenario("console", "images::readme::")?;
-    for picture in pictures {
+    run_scenario("console", "demo::the_readme")?;
+    for picture in &pictures {
         copy(&dir.join(picture), &workspace::root().join("docs").join(picture))?;
     }
     Ok(())

@@ -28,6 +28,7 @@ async fn repair() -> Result<()> {
     }
     fixture.cluster.settled(STEP).await?;
     browser.log_in(&fixture.url(0), "alice", PASSWORD).await?;
+    browser.press("Cluster").await?;
     headline(&browser, WELL).await?;
     same_as_the_command(&fixture, WELL).await?;
     browser.wait_for("#figures", "Fault tolerance\n1 node", STEP).await?;
@@ -114,6 +115,7 @@ async fn members() -> Result<()> {
     fixture.cluster.start_all().await?;
     browser.wait_for("header", "Log in", STEP).await?;
     browser.log_in(&fixture.url(0), "admin", &fixture.admin_token()?).await?;
+    browser.press("Cluster").await?;
     browser.press("Drain or remove a node").await?;
     browser.check_page("nodes").await?;
     browser.press("Remove n3").await?;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::fixture::{ConsoleFixture, PASSWORD, SCENARIO_LIMIT, STEP};
 
 /// More kinds of pages than the console has.
-const PAGES_MAX: usize = 100;
+const PAGES_MAX: usize = 130;
 
 /// A form as its first button sends it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -140,8 +140,9 @@ async fn walk(browser: &Browser, console: &str) -> Result<Vec<Form>> {
 /// A URL without the names and values that make many pages of one kind.
 fn kind(url: &Url) -> String {
     let path = url.path().split_inclusive([':', '@']).next().unwrap_or_default();
-    let pairs =
-        url.query_pairs().map(|(name, value)| if name == "do" { format!("do={value}") } else { name.into() });
+    let pairs = url.query_pairs().map(|(name, value)| {
+        if ["do", "tab"].contains(&&*name) { format!("{name}={value}") } else { name.into() }
+    });
     format!("{path}?{}", pairs.collect::<Vec<_>>().join("&"))
 }
 

@@ -118,7 +118,7 @@ impl ConsoleFixture {
 }
 
 /// A directory whose disk is not nearly full, or the headline would be about that.
-fn roomy_disk() -> Result<PathBuf> {
+pub fn roomy_disk() -> Result<PathBuf> {
     let has_room = |dir: &PathBuf| {
         rustix::fs::statvfs(dir)
             .is_ok_and(|disk| disk.f_bavail * 6 > disk.f_blocks && disk.f_bavail * disk.f_frsize > 2 << 30)

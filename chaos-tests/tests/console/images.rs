@@ -6,7 +6,6 @@ mod find;
 mod hostile;
 mod imported;
 mod many_tags;
-mod readme;
 mod routes;
 mod shop;
 mod team;

@@ -35,7 +35,10 @@ async fn run() -> Result<()> {
     browser.check_page("not-allowed").await?;
 
     browser.log_in(&console, "vera", PASSWORD).await?;
-    ensure!(browser.texts("nav a").await? == ["Cluster", "Images", "Cache", "Admission", "Storage"]);
+    ensure!(
+        browser.texts("nav a").await? == ["Overview", "Images", "Cache", "Admission", "Cluster", "Storage"]
+    );
+    browser.press("Cluster").await?;
     let main = browser.text("main").await?;
     ensure!(!main.contains("Drain or remove a node") && !main.contains("Recent activity"), "{main}");
     browser.open(&format!("{console}nodes")).await?;
@@ -55,7 +58,7 @@ async fn run() -> Result<()> {
 }
 
 async fn you(browser: &Browser, host: &str) -> Result<()> {
-    ensure!(browser.texts("nav a").await? == ["Images", "Admission"]);
+    ensure!(browser.texts("nav a").await? == ["Overview", "Images", "Admission"]);
     let rights = browser.texts("tbody tr").await?;
     let expected = [
         "pull\tpublic/**\trules[0]",

@@ -4,6 +4,7 @@ mod access;
 mod cache;
 mod cluster;
 mod cooldown;
+mod demo;
 mod every_page;
 mod failover;
 mod fixture;

@@ -147,8 +147,9 @@ async fn tabs() -> Result<()> {
     let tab = async || {
         let mut surveys = Vec::new();
         for _ in 0..5 {
-            let page =
-                fixture.ask(Method::GET, "/ui/", &[("cookie", &cookie), ("trow-poll", "1")], "").await?;
+            let page = fixture
+                .ask(Method::GET, "/ui/cluster/", &[("cookie", &cookie), ("trow-poll", "1")], "")
+                .await?;
             surveys.push(after(&text(&page), "data-asked=\"")?.to_owned());
         }
         anyhow::Ok(surveys)

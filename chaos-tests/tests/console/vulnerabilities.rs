@@ -6,6 +6,7 @@ use chaos_tests::report::scenario;
 use chaos_tests::scan::{Artifact, finding, submit};
 
 use crate::fixture::{ConsoleFixture, PASSWORD, SCENARIO_LIMIT, STEP};
+use crate::policy::shows;
 
 const MARKUP: &str = "<img src=x onerror=alert(1)><script>document.title='run'</script>";
 
@@ -26,8 +27,13 @@ async fn run() -> Result<()> {
     browser.log_in(&console, "bob", PASSWORD).await?;
     browser.open(&format!("{console}images/shop/checkout")).await?;
     let list = browser.text("table.listing").await?;
-    ensure!(list.contains("1 critical, 1 low") && list.contains("not scanned"), "{list}");
+    ensure!(
+        browser.texts(".severity").await?.starts_with(&["1 critical".into(), "1 low".into()])
+            && list.contains("not scanned"),
+        "{list}"
+    );
     browser.press("1.0").await?;
+    browser.click(".tabs [href*=vulnerabilities]").await?;
     ensure!(browser.text("#findings tbody tr").await?.contains(MARKUP));
     ensure!(browser.count("#findings img, #findings script").await? == 0);
     browser.check_page("image-vulnerabilities").await?;
@@ -39,17 +45,21 @@ async fn run() -> Result<()> {
     ensure!(browser.text("#coverage").await?.contains("Searched 1 of 2 images; 1 is not scanned"));
     browser.press("shop/checkout:1.0").await?;
     browser.wait_for("#findings", MARKUP, STEP).await?;
-    browser.open(&format!("{console}images/shop/checkout:new")).await?;
+    browser.open(&format!("{console}images/shop/checkout:new?tab=vulnerabilities")).await?;
     browser.press("Scan now").await?;
     browser.wait_for("main", "A scan has been requested", STEP).await?;
 
     browser.log_in(&console, "vera", PASSWORD).await?;
-    browser.open(&format!("{console}images/shop/checkout:1.0")).await?;
+    browser.open(&format!("{console}images/shop/checkout:1.0?tab=vulnerabilities")).await?;
     ensure!(!browser.text("main").await?.contains("CVE-"), "`view` shows findings without `pull`");
     browser.log_in(&console, "alice", PASSWORD).await?;
     browser.press("Vulnerabilities").await?;
-    browser.wait_for("#affected", "1 critical, 1 low", STEP).await?;
+    browser.wait_for("#affected .critical", "1 critical", STEP).await?;
     browser.check_page("vulnerabilities").await?;
+    browser.press("By vulnerability").await?;
+    ensure!(browser.text("#by-id tbody tr").await?.contains(MARKUP) && browser.count("main img").await? == 0);
+    browser.press("Overview").await?;
+    shows(&browser, "#critical", &["1 of 1 scanned image has", "1 more image is not scanned"]).await?;
     fixture.cluster.done();
     Ok(())
 }

@@ -3,7 +3,7 @@
 mod actions;
 mod cooldowns;
 mod images;
-mod in_use;
+pub(crate) mod in_use;
 mod read_cache;
 mod registries;
 

@@ -22,18 +22,20 @@ use super::markup::State;
 use super::{Failure, Page, PageRequest, Reply, markup};
 
 /// The status route. All open pages of a node share one cached status.
-const STATUS: GetStatus = GetStatus { shared: true };
+pub(crate) const STATUS: GetStatus = GetStatus { shared: true };
 
 pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Failure> {
-    if rest == "nodes" {
-        return membership::handle(visit).await;
+    match rest {
+        "" => {}
+        "nodes" => return membership::handle(visit).await,
+        _ => return Err(Failure::no_such_page()),
     }
     let status: ClusterStatus = visit.call(STATUS).await?;
     let placement: PartitionPlacement = visit.call(GetPartitions {}).await?;
     let verdict = status.verdict.clone().unwrap_or_default();
     let main = html! {
         (charts::patterns())
-        h1 #headline data-live { (verdict.headline) }
+        (headline(&verdict))
         p.lede #lede data-live { (lede(&status, &verdict)) }
         div #todo data-live { (recommended_actions(&verdict)) }
         div #warnings data-live {
@@ -45,7 +47,7 @@ pub(crate) async fn handle(visit: &PageRequest, rest: &str) -> Result<Reply, Fai
             p.acts { a href=(visit.link("nodes", &[])) { "Drain or remove a node" } }
         }
     };
-    let page = Page::new(title(&verdict), main)
+    let page = Page::new(title(&verdict, "Cluster"), main)
         .command("trow cluster status")
         .json(&GetStatus::default())
         .stale(status.stale);
@@ -68,19 +70,30 @@ pub(crate) fn no_cluster_page() -> Page {
         .waiting()
 }
 
-/// Returns the page title, which includes the severity for background tabs.
-fn title(verdict: &HealthSummary) -> String {
+/// Renders the health in one line, whose icon and colour follow the severity.
+pub(crate) fn headline(verdict: &HealthSummary) -> Markup {
+    let state = match verdict.severity {
+        Severity::Healthy => State::Up,
+        Severity::Counting | Severity::Changing | Severity::Repairing => State::Working,
+        Severity::DataLost | Severity::NoQuorum | Severity::NoCluster => State::Bad,
+        _ => State::Warn,
+    };
+    html! { h1 #headline class={ "health " (state.class()) } data-live { (markup::icon(state)) span { (verdict.headline) } } }
+}
+
+/// Returns the page title: the severity, which background tabs show, or else `name`.
+pub(crate) fn title(verdict: &HealthSummary, name: &str) -> String {
     let mut letters = verdict.severity.as_str().chars();
     match letters.next() {
         Some(first) if verdict.severity != Severity::Healthy => {
             format!("{}{}", first.to_ascii_uppercase(), letters.as_str())
         }
-        _ => "Cluster".to_owned(),
+        _ => name.to_owned(),
     }
 }
 
 /// Renders the findings and their effect on pushes and pulls.
-fn lede(status: &ClusterStatus, verdict: &HealthSummary) -> Markup {
+pub(crate) fn lede(status: &ClusterStatus, verdict: &HealthSummary) -> Markup {
     let service = match (status.quorum, status.restoring) {
         (false, _) => "Images can still be pulled, at least by digest.",
         (true, true) => "Pushes are rejected until the restore finishes.",

@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use trow_api_admin::artifact::{self, AttachmentKind};
 use trow_api_admin::client::IntoCall;
 use trow_api_admin::endpoint::Json;
-use trow_api_admin::types::browse::{IMAGE, ImageSummary, ManifestRef};
+use trow_api_admin::types::browse::{IMAGE, ImageSummary, ManifestRef, NewestTag};
 use trow_api_admin::types::target::Target;
 use trow_raft_types::{Reference, RepoName};
 
@@ -165,6 +165,12 @@ fn repo_link(visit: &PageRequest, repo: &RepoName) -> String {
 /// Renders a time and user, such as `16:20 by alice`.
 fn pushed(at: Option<&str>, by: &str) -> Markup {
     html! { (markup::time_of(at.unwrap_or_default())) " " span.soft { "by " (by) } }
+}
+
+/// Renders when and by whom a repository's newest tag was set.
+pub(crate) fn newest_push(newest: &NewestTag) -> Markup {
+    let by = if newest.rolled_back { "rolled back by " } else { "by " };
+    html! { (markup::time_of(newest.at.as_deref().unwrap_or_default())) " " span.soft { (by) bdi { (newest.by) } } }
 }
 
 fn short(digest: &trow_raft_types::Digest) -> String {

@@ -128,7 +128,6 @@ fn script_config(visit: &PageRequest, page: &Page, others: &[Member]) -> Markup 
 }
 
 fn top(visit: &PageRequest) -> Markup {
-    let current = Section::of(visit.path()).map(|(section, _)| section);
     html! {
         header.top {
             a.skip href="#main" { "Skip to content" }
@@ -137,13 +136,6 @@ fn top(visit: &PageRequest) -> Markup {
                     path d="M0 10h22l-3.4 6.5H3.4zM4 3.5h4v4.5H4zM9 3.5h4v4.5H9zM14 3.5h4v4.5h-4z" {}
                 }
                 span { (visit.host()) }
-            }
-            nav aria-label="Pages" {
-                @for (section, name, path) in Section::ALL {
-                    @if section.is_listed_for(visit) {
-                        a href=(visit.link(path, &[])) aria-current=[(current == Some(section)).then_some("page")] { (name) }
-                    }
-                }
             }
             @if Section::Images.is_open_to(visit) {
                 form.find role="search" action=(visit.link("images/", &[])) {
@@ -155,6 +147,25 @@ fn top(visit: &PageRequest) -> Markup {
                 a.who href=(visit.link("you", &[])) { (visit.permissions().caller().name()) }
             } @else {
                 a.who href=(visit.link("login", &[("next", visit.address())])) { "Log in" }
+            }
+        }
+        (navigation(visit))
+    }
+}
+
+fn navigation(visit: &PageRequest) -> Markup {
+    let current = Section::of(visit.path()).map(|(section, _)| section);
+    html! {
+        nav.sections aria-label="Pages" {
+            @for (group, entries) in Section::GROUPS {
+                @let listed = Vec::from_iter(entries.iter().filter(|(section, ..)| section.is_listed_for(visit)));
+                @if !listed.is_empty() {
+                    div role="group" aria-label=(group) {
+                        @for (section, name, path) in listed {
+                            a href=(visit.link(path, &[])) aria-current=[(current == Some(*section)).then_some("page")] { (name) }
+                        }
+                    }
+                }
             }
         }
     }

@@ -24,6 +24,7 @@ mod links;
 mod login;
 mod markdown;
 mod markup;
+mod overview;
 mod page;
 mod policy;
 mod replication;

@@ -194,6 +194,15 @@ pub(crate) fn bar(label: &str, parts: &[(&str, u64)], total: u64) -> Markup {
     }
 }
 
+/// Renders links to the views of a page. Each has its link, its label, and whether it is the current one.
+pub(crate) fn tabs(name: &str, tabs: impl IntoIterator<Item = (String, Markup, bool)>) -> Markup {
+    html! {
+        nav.tabs aria-label=(name) {
+            @for (link, label, is_current) in tabs { a href=(link) aria-current=[is_current.then_some("true")] { (label) } }
+        }
+    }
+}
+
 /// Renders pagination links. `next` is the `after` value for the link labelled `word`.
 pub(crate) fn pager(
     visit: &PageRequest,

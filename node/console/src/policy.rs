@@ -1,7 +1,7 @@
 //! The policy page: recent denials, checking an image, and the current policy.
 
-mod check;
-mod denied;
+pub(crate) mod check;
+pub(crate) mod denied;
 mod effects;
 mod pasted;
 pub(crate) mod text;

@@ -9,6 +9,7 @@ use super::{Failure, PageRequest, Reply, demo_login, login};
 /// A navigation entry and its pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Section {
+    Overview,
     Cluster,
     Images,
     Vulnerabilities,
@@ -21,19 +22,38 @@ pub(crate) enum Section {
     Replication,
 }
 
+/// A section with its label and path.
+type Entry = (Section, &'static str, &'static str);
+
 impl Section {
-    /// All sections in navigation order, with their labels and paths.
-    pub(crate) const ALL: [(Section, &str, &str); 10] = [
-        (Section::Cluster, "Cluster", ""),
-        (Section::Images, "Images", "images/"),
-        (Section::Vulnerabilities, "Vulnerabilities", "vulnerabilities/"),
-        (Section::Teams, "Teams", "teams/"),
-        (Section::Cache, "Cache", "cache/"),
-        (Section::Policy, "Admission", "admission/"),
-        (Section::Access, "Access", "access/"),
-        (Section::Activity, "Audit", "audit/"),
-        (Section::Disk, "Storage", "storage/"),
-        (Section::Replication, "Replication", "replication/"),
+    /// All sections in navigation order, under the names of their groups.
+    pub(crate) const GROUPS: [(&str, &[Entry]); 3] = [
+        (
+            "Registry",
+            &[
+                (Section::Overview, "Overview", ""),
+                (Section::Images, "Images", "images/"),
+                (Section::Cache, "Cache", "cache/"),
+                (Section::Teams, "Teams", "teams/"),
+            ],
+        ),
+        (
+            "Security",
+            &[
+                (Section::Vulnerabilities, "Vulnerabilities", "vulnerabilities/"),
+                (Section::Policy, "Admission", "admission/"),
+                (Section::Access, "Access", "access/"),
+                (Section::Activity, "Audit", "audit/"),
+            ],
+        ),
+        (
+            "System",
+            &[
+                (Section::Cluster, "Cluster", "cluster/"),
+                (Section::Disk, "Storage", "storage/"),
+                (Section::Replication, "Replication", "replication/"),
+            ],
+        ),
     ];
 
     /// Further paths of some sections, which bookmarks may use.
@@ -42,10 +62,14 @@ impl Section {
 
     /// Returns the section of a path, and the rest of the path.
     pub(crate) fn of(path: &str) -> Option<(Section, &str)> {
-        if matches!(path, "" | "nodes") {
-            return Some((Section::Cluster, path));
+        match path {
+            "" => return Some((Section::Overview, path)),
+            "nodes" => return Some((Section::Cluster, path)),
+            _ => {}
         }
-        let paths = Section::ALL[1..].iter().map(|(section, _, start)| (*section, *start));
+        let entries = Section::GROUPS.into_iter().flat_map(|(_, entries)| entries);
+        let paths =
+            entries.map(|(section, _, start)| (*section, *start)).filter(|(_, start)| !start.is_empty());
         paths.chain(Section::ALIASES).find_map(|(section, start)| Some((section, path.strip_prefix(start)?)))
     }
 
@@ -80,7 +104,8 @@ impl Section {
                 Err(Failure::Other(StatusCode::FORBIDDEN, why.to_owned()))
             }
             Section::Images if permissions.may_below(Verb::Pull, "") => Ok(()),
-            Section::Images | Section::Policy | Section::Vulnerabilities => {
+            Section::Overview if visit.may_cluster(ClusterPermission::View) => Ok(()),
+            Section::Overview | Section::Images | Section::Policy | Section::Vulnerabilities => {
                 permissions.is_authenticated().then_some(()).ok_or(Failure::LoginRequired)
             }
         }
@@ -106,7 +131,7 @@ pub(crate) async fn dispatch(visit: &PageRequest) -> Result<Reply, Failure> {
         ("logout", _) => login::log_out(visit).boxed().await,
         ("you", _) => super::account::handle(visit).boxed().await,
         ("cli", _) => super::cli_login::handle(visit),
-        ("", _) if !Section::Cluster.is_open_to(visit) && Section::Images.is_open_to(visit) => {
+        ("", _) if !Section::Overview.is_open_to(visit) && Section::Images.is_open_to(visit) => {
             Ok(Reply::SeeOther(visit.link("images/", &[])))
         }
         (_, Some((section, rest))) => {
@@ -122,6 +147,7 @@ pub(crate) async fn dispatch(visit: &PageRequest) -> Result<Reply, Failure> {
 
 async fn page(visit: &PageRequest, section: Section, rest: &str) -> Result<Reply, Failure> {
     match section {
+        Section::Overview => super::overview::handle(visit).boxed().await,
         Section::Cluster => super::cluster::handle(visit, rest).boxed().await,
         Section::Images => super::images::handle(visit, rest).boxed().await,
         Section::Vulnerabilities => super::vulnerabilities::handle(visit, rest).boxed().await,

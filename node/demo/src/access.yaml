@@ -1,4 +1,7 @@
 version: 1
+groups:
+  shop: [shop-dev]
+  ml: [ml-dev]
 rules:
   # The demo listens only on loopback. Remove this rule to separate the teams.
   - { who: [anyone], can: [push], repos: ["**"] }

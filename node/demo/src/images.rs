@@ -30,6 +30,8 @@ pub(crate) enum Stack {
 /// A build step, the text that determines its layer's content, and the layer's size.
 type Step<'s> = (&'s str, &'s str, usize);
 
+/// The build time of all images. It is fixed, so that their digests are.
+const BUILT: &str = "2026-12-30T09:41:00Z";
 const BASE: Step<'static> = ("ADD rootfs.tar /", "base", 3_800_000);
 const RUNTIME: Step<'static> = ("RUN install-packages runtime", "runtime", 5_400_000);
 
@@ -99,6 +101,7 @@ fn build(architecture: &str, steps: &[Step<'_>], description: &str) -> Manifest 
     let config = json!({
         "os": "linux",
         "architecture": architecture,
+        "created": BUILT,
         "config": {
             "User": "65532",
             "WorkingDir": "/app",

@@ -77,6 +77,28 @@ fn descriptions_and_contents_reach_only_callers_who_may_pull() {
 }
 
 #[test]
+fn the_overview_shows_each_caller_only_the_parts_and_repositories_that_it_may_see() {
+    let registry = Registry::start();
+    registry.set(
+        "retention",
+        "version: 1\nlimits: [{ repos: [team/**], size: 1MiB }, { repos: [hidden/**], size: 1MiB }]",
+    );
+    for repo in ["team/app", "hidden/app"] {
+        registry.image(repo, "main", repo);
+    }
+    let parts =
+        ["images/team/app", "team/**", "hidden/", "id=\"headline\"", "id=\"cache\"", "id=\"denials\""];
+    for (user, shown) in [("stranger", 0), ("reader", 1), ("pusher", 2), ("viewer", 5), ("ops", 6)] {
+        let (status, page) = Session::of(&registry, user).send("GET", "", "");
+        assert!(status == 200 && !page.contains("could not be loaded"), "{user}: {page}");
+        assert_eq!(parts.map(|part| page.contains(part)), std::array::from_fn(|at| at < shown), "{user}");
+    }
+    assert!(
+        !registry.node.cli(&["audit", "--type", "access.denied"]).expect(0).out.contains("access.denied")
+    );
+}
+
+#[test]
 fn an_artifact_cannot_show_the_blob_of_another_repository() {
     let registry = Registry::start();
     let mut artifact = sbom(&registry, "hidden/app");

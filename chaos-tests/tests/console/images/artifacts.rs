@@ -135,6 +135,7 @@ async fn artifacts() -> Result<()> {
     browser.check_page("artifacts-chart").await?;
 
     open("shop/models/fraud:v3").await?;
+    browser.press("More ways to pull").await?;
     shows(
         &browser,
         "main",

@@ -90,7 +90,7 @@ async fn changes() -> Result<()> {
     browser.log_in(&fixture.url(0), "alice", PASSWORD).await?;
 
     for link in ["Roll back to this image", "Delete the tag 2.14"] {
-        browser.open(&page(":2.14")).await?;
+        browser.open(&page(":2.14?tab=history")).await?;
         browser.press(link).await?;
         let faster = admin.image("amd64", link, &["2.14"]).await?;
         browser.click("main button").await?;
@@ -103,7 +103,7 @@ async fn changes() -> Result<()> {
         ensure!(place("2.14").await? == json!(faster.digest), "{link} went through");
     }
 
-    browser.open(&page(":2.14")).await?;
+    browser.open(&page(":2.14?tab=history")).await?;
     browser.click("#moves tr:last-child a[href*='point-back']").await?;
     ensure!(browser.text("h1").await? == "Roll back 2.14 of shop/checkout to 2.14.1?");
     browser.screenshot("point-back").await?;

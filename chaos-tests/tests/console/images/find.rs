@@ -26,6 +26,7 @@ async fn public() -> Result<()> {
     let fixture = ConsoleFixture::start(1, "").await?;
     let (console, host) = (fixture.url(0), &fixture.cluster.nodes[0].client);
     browser.log_in(&console, "bob", PASSWORD).await?;
+    browser.press("Images").await?;
     browser.wait_for("main", &format!("docker push {host}/home/bob/alpine:3"), STEP).await?;
     browser.screenshot("images-empty").await?;
     browser.press("bob").await?;
@@ -69,6 +70,7 @@ async fn find() -> Result<()> {
     Pusher::admin(&fixture, "secret/checkout")?.image("amd64", "COPY plans /", &["2.14.2"]).await?;
     let [_, index, amd64] = shop::checkout(&fixture).await?;
     browser.log_in(&console, "bob", PASSWORD).await?;
+    browser.press("Images").await?;
     ensure!(browser.texts("tbody a.name").await? == ["shop/checkout", "public/base"]);
     browser.check_page("images").await?;
     browser.press("Repository").await?;
@@ -95,8 +97,10 @@ async fn find() -> Result<()> {
     ensure!(browser.texts("#steps code").await? == ["ADD rootfs.tar /", "RUN make 2.14.2"]);
     ensure!(browser.texts("#steps td:last-child").await? == ["as in 2.14.1", "new"]);
     // bob may push here, and not delete.
+    browser.press("History").await?;
     ensure!(browser.texts("a[href*='do=']").await? == ["Roll back to this image"]);
-    browser.press("SBOM").await?;
+    browser.press("Details").await?;
+    browser.click("#attached a").await?;
     let saved =
         browser.run("return fetch(document.querySelector('a[download]').href).then(it => it.text())").await?;
     ensure!(saved == SBOM, "{saved}");
@@ -115,9 +119,9 @@ async fn find() -> Result<()> {
     fixture.trow(&["policy", "set", &policy.display().to_string()]).await?;
     ensure!(shop::user(&fixture, 2, "bob").manifest("shop/checkout", "stable").await?.ok());
     browser.log_in(&console, "alice", PASSWORD).await?;
-    browser.open(&format!("{console}images/shop/checkout:2.14")).await?;
-    browser.wait_for("#copies", "on n1, n2 and n3", STEP).await?;
-    browser.wait_for(".states", "Kubernetes would allow this image: see allow[0]", STEP).await?;
+    browser.open(&format!("{console}images/shop/checkout:2.14?tab=history")).await?;
+    browser.wait_for("#replicas", "stored on n1, n2 and n3", STEP).await?;
+    browser.wait_for("#admission", "Allowed.", STEP).await?;
     ensure!(browser.texts("#pullers tbody th").await? == ["bob"], "{}", browser.text("#pullers").await?);
     browser.check_page("image").await?;
     fixture.cluster.done();

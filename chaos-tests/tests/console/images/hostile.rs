@@ -50,6 +50,8 @@ async fn run() -> Result<()> {
     let (artifact, child) =
         (format!("images/public/app@{}", page.digest), format!("images/public/app@{}", image.digest));
     for (path, query, shown) in [
+        ("", None, USER),
+        ("images/public/app:1", Some(("tab", "details")), MARKUP),
         ("images/", None, USER),
         ("images/", Some(("q", MARKUP)), MARKUP),
         ("images/", Some(("order", MARKUP)), "order"),
@@ -118,7 +120,7 @@ async fn longest_names_fit(browser: &Browser, fixture: &ConsoleFixture) -> Resul
         browser.set_viewport(Viewport { width, dark: false }).await?;
         let (by_tag, by_digest) = (format!("{repo}:{tag}"), format!("{repo}@{}", image.digest));
         let changes = [format!("{by_tag}?do=delete-tag"), format!("{by_digest}?do=delete-image")];
-        for path in ["", "?q=www", repo, &by_tag, &changes[0], &changes[1]] {
+        for path in ["..", "", "?q=www", repo, &by_tag, &changes[0], &changes[1]] {
             browser.open(&format!("{}images/{path}", fixture.url(0))).await?;
             browser.wait_for("main", "wwww", STEP).await?;
             let found = browser.run(too_wide).await?;

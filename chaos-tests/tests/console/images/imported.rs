@@ -21,7 +21,7 @@ async fn run() -> Result<()> {
     fixture.trow(&["import", &layout.dir.display().to_string(), "--upstream"]).await?;
     ensure!(fixture.admin()?.manifest("f/docker.io/library/nginx", "1").await?.ok());
 
-    let page = format!("{}images/{STORED}:1", fixture.url(0));
+    let page = format!("{}images/{STORED}:1?tab=history", fixture.url(0));
     browser.open(&page).await?;
     ensure!(browser.count(".login").await? == 1, "the image is shown without a login");
     browser.log_in(&fixture.url(0), "admin", &fixture.admin_token()?).await?;

@@ -61,16 +61,9 @@ async fn configuration() -> Result<()> {
     ensure!(set.contains("use shop/**"), "{set}");
 
     browser.log_in(&fixture.url(0), "bob", PASSWORD).await?;
-    browser.open(&format!("{}images/shop/app:1", fixture.url(0))).await?;
+    browser.open(&format!("{}images/shop/app:1?tab=details", fixture.url(0))).await?;
     let text = browser.text("main").await?;
-    for shown in [
-        "/app --name 'a b'",
-        "TOKEN=hush",
-        "1000",
-        "8080/tcp",
-        "javascript:alert(1)",
-        "would allow this image:",
-    ] {
+    for shown in ["/app --name 'a b'", "TOKEN=hush", "1000", "8080/tcp", "javascript:alert(1)", "Allowed."] {
         ensure!(text.contains(shown), "{shown} is missing in {text}");
     }
     let links = browser.attributes("main a[rel]", "href").await?;
@@ -85,7 +78,8 @@ async fn configuration() -> Result<()> {
     );
 
     let cookie = fixture.cookie("vera").await?;
-    let page = fixture.ask(Method::GET, "/ui/images/shop/app:1", &[("cookie", &cookie)], "").await?;
+    let page =
+        fixture.ask(Method::GET, "/ui/images/shop/app:1?tab=details", &[("cookie", &cookie)], "").await?;
     let details = shop::get(&shop::user(&fixture, 0, "vera"), "image?name=shop/app:1").await?;
     let seen = format!("{}{details}", String::from_utf8_lossy(&page.body));
     ensure!(page.status == 200 && !seen.contains("hush") && !seen.contains("git.test"), "{seen}");
@@ -96,7 +90,7 @@ async fn configuration() -> Result<()> {
         .ask(Method::GET, "/ui/images/shop/app:1", &[("cookie", &cookie), ("host", "other.test")], "")
         .await?;
     let page = String::from_utf8_lossy(&page.body);
-    ensure!(page.contains("not checked") && !page.contains("allow this image:"), "{page}");
+    ensure!(page.contains("further requirements") && !page.contains("Allowed."), "{page}");
     fixture.cluster.done();
     Ok(())
 }

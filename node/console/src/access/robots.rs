@@ -38,7 +38,7 @@ pub(super) fn section(robots: &[RobotAccount]) -> Markup {
         } @else {
             table #robots {
                 thead { tr {
-                    th scope="col" { "Name" } th.wide-only scope="col" { @if robots.iter().any(|robot| robot.scoped.is_some()) { "Groups or permissions" } @else { "Groups" } } th scope="col" { "Secret expires" } th.wide-only scope="col" { "Secret issued to" } th.wide-only scope="col" { "Created" }
+                    th scope="col" { "Name" } th.wide-only scope="col" { "Groups and permissions" } th scope="col" { "Secret expires" } th.wide-only scope="col" { "Secret issued to" } th.wide-only scope="col" { "Created" }
                 } }
                 tbody { @for robot in robots { (row(robot)) } }
             }
@@ -50,16 +50,33 @@ pub(super) fn section(robots: &[RobotAccount]) -> Markup {
 fn row(robot: &RobotAccount) -> Markup {
     let groups = match &robot.scoped {
         Some(scoped) => restriction::describe(&scoped.can, &scoped.repos),
-        None => html! { (robot.groups.join(", ")) },
+        None => permissions(robot),
     };
     html! {
         tr {
-            th.wrap scope="row" { span.name { (robot.name) } span.small { (groups) } (source(robot)) }
+            th.wrap scope="row" { span.name { (robot.name) } div.small { (groups) } (source(robot)) }
             td.wide-only.wrap { (groups) }
             td { (expiry(robot)) }
             td.wide-only.wrap { @match &robot.secret_issued_to { Some(name) => bdi { (name) }, None => span.soft { "unknown" } } }
             td.wide-only.wrap { (markup::time_of(robot.created_at.as_deref().unwrap_or_default())) " " span.soft { "by " bdi { (robot.created_by) } } }
         }
+    }
+}
+
+/// Renders the groups of an account, and what the access policy grants to it.
+fn permissions(robot: &RobotAccount) -> Markup {
+    html! {
+        @if !robot.groups.is_empty() { div { "in " (markup::list(&robot.groups)) } }
+        @for rule in robot.rules.iter().flatten() {
+            @if !rule.can.is_empty() && !rule.repos.is_empty() {
+                div {
+                    (restriction::describe(&rule.can, &rule.repos))
+                    @if !rule.except.is_empty() { ", except " code { (rule.except.join(", ")) } }
+                }
+            }
+            @for permission in &rule.cluster { div { code { (permission) } " on the cluster" } }
+        }
+        @if robot.rules.as_ref().is_some_and(Vec::is_empty) { div.soft { "no rule applies" } }
     }
 }
 

@@ -27,9 +27,17 @@ pub(super) async fn section(visit: &PageRequest) -> Markup {
     }
 }
 
+/// Renders the result in one sentence.
+pub(crate) fn result_line(check: &CacheCheck) -> Markup {
+    markup::remark(
+        if check.complete && check.need_login == 0 { State::Up } else { State::Warn },
+        &check.summary(),
+    )
+}
+
 fn result(check: &CacheCheck) -> Markup {
     html! {
-        (markup::remark(if check.complete && check.need_login == 0 { State::Up } else { State::Warn }, &check.summary()))
+        (result_line(check))
         @if !check.images.is_empty() {
             @if let Some(why) = &check.unknown { (markup::remark(State::Warn, why)) }
             @if check.has_unreachable_nodes { p.soft { "Unreachable Trow nodes may have the missing blobs." } }

@@ -27,7 +27,7 @@ pub(super) async fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
         return Ok(page.stale(status.stale).into());
     }
     visit.call(call).await?;
-    Ok(Reply::SeeOther(visit.link("", &[])))
+    Ok(Reply::SeeOther(visit.link("cluster/", &[])))
 }
 
 fn node_list(visit: &PageRequest, status: &ClusterStatus) -> Page {
@@ -98,8 +98,7 @@ fn confirm_remove(visit: &PageRequest, member: &MemberStatus) -> Page {
 }
 
 fn confirmation(visit: &PageRequest, action: &str, follows: Markup) -> Page {
-    let buttons =
-        html! { (visit.change_button(action, "danger")) a.button href=(visit.link("", &[])) { "Cancel" } };
+    let buttons = html! { (visit.change_button(action, "danger")) a.button href=(visit.link("cluster/", &[])) { "Cancel" } };
     let main = html! {
         (breadcrumbs(visit))
         h1.wrap { (action) "?" }
@@ -110,5 +109,5 @@ fn confirmation(visit: &PageRequest, action: &str, follows: Markup) -> Page {
 }
 
 fn breadcrumbs(visit: &PageRequest) -> Markup {
-    html! { p.trail { a href=(visit.link("", &[])) { "Cluster" } } }
+    html! { p.trail { a href=(visit.link("cluster/", &[])) { "Cluster" } } }
 }

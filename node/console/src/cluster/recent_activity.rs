@@ -27,7 +27,7 @@ pub(super) async fn events(visit: PageRequest) -> Markup {
             Err(_) => {
                 p {
                     (markup::state(State::Warn, "Some nodes did not respond in time.")) " "
-                    a href=(visit.link("", &[])) { "Retry" }
+                    a href=(visit.link("cluster/", &[])) { "Retry" }
                 }
             }
         }

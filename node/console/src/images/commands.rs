@@ -14,50 +14,74 @@ use crate::{PageRequest, markup};
 /// The maximum number of files that get a command of their own.
 const FILES_MAX: usize = 4;
 
-/// Renders the pull commands for an image or artifact.
+/// Renders the name and the usual pull command of an image or artifact, and the other commands on request.
 pub(super) fn pull(visit: &PageRequest, name: &ImageName, image: &ImageSummary) -> Markup {
-    let (digest, kind) = (image.digest, image.kind.as_str());
-    let layers: Vec<&ImageLayer> =
-        image.platforms.iter().flat_map(|one| &one.inside).flat_map(|inside| &inside.layers).collect();
     if let Some(upstream) = UpstreamName::from_imported(&name.repo) {
         return pull_imported(visit, UpstreamImage { name: upstream, reference: name.reference.clone() });
     }
-    let (host, full) = (visit.host(), format!("{}/{}", visit.host(), name.full()));
-    let plain = |flag: &'static str| if visit.is_plain_http() { flag } else { "" };
-    let chart_version = match &name.reference {
-        Reference::Tag(tag) if kind.contains("cncf.helm") => Some(tag),
-        _ => None,
-    };
+    let (full, commands) = (format!("{}/{}", visit.host(), name.full()), commands(visit, name, image));
+    // The commands for one client belong together.
+    let (usual, others) =
+        commands.split_at(commands.iter().take_while(|(client, _)| *client == commands[0].0).count());
+    let is_tag = matches!(name.reference, Reference::Tag(_));
     html! {
-        (markup::copy("Name", &full))
-        @if matches!(name.reference, Reference::Tag(_)) { (markup::copy("By digest", &format!("{full}@{digest}"))) }
-        @if kind == IMAGE {
-            (markup::copy("Docker", &format!("docker pull {full}")))
-            (markup::copy("Podman", &format!("podman pull {}{full}", plain("--tls-verify=false "))))
-            (docker_needs_tls(visit))
-        } @else if let Some(tag) = chart_version {
-            // A tag cannot contain `+`, so Helm replaces it with `_`.
-            @let version = tag.as_str().replace('_', "+");
-            (markup::copy("Helm", &format!("helm pull {}oci://{host}/{} --version {version}", plain("--plain-http "), name.repo)))
-        } @else {
-            @if kind.contains("cncf.model") {
-                (markup::copy("modctl", &format!("modctl pull {}--extract-from-remote --extract-dir model {full}", plain("--plain-http "))))
-            } @else if kind.contains("docker.ai.") {
-                (markup::copy("Docker", &format!("docker model pull {full}")))
-            }
-            // `oras pull` silently skips a layer without a title.
-            @if !layers.is_empty() && layers.iter().all(|layer| layer.has_title) {
-                (markup::copy("ORAS", &format!("oras pull {}{full}", plain("--plain-http "))))
-            } @else if (1..=FILES_MAX).contains(&layers.len()) && have_distinct_names(&layers) {
-                @for layer in layers {
-                    @let (flag, file) = (plain("--plain-http "), download::file_name(layer));
-                    (markup::copy("ORAS", &format!("oras blob fetch {flag}--output {file} {host}/{}@{}", name.repo, layer.digest)))
+        div #pull {
+            (markup::copy("Name", &full))
+            @for (client, command) in usual { (markup::copy(client, command)) }
+            @if image.kind == IMAGE { (docker_needs_tls(visit)) }
+            @if is_tag || !others.is_empty() {
+                details {
+                    summary { "More ways to pull" }
+                    @if is_tag { (markup::copy("By digest", &format!("{full}@{}", image.digest))) }
+                    @for (client, command) in others { (markup::copy(client, command)) }
                 }
-            } @else {
-                (markup::copy("ORAS", &format!("oras copy {}--to-oci-layout {full} artifact", plain("--from-plain-http "))))
             }
         }
     }
+}
+
+/// Returns the pull commands with the names of their clients, the usual client first.
+fn commands(visit: &PageRequest, name: &ImageName, image: &ImageSummary) -> Vec<(&'static str, String)> {
+    let (host, kind, repo) = (visit.host(), image.kind.as_str(), &name.repo);
+    let full = format!("{host}/{}", name.full());
+    let plain = |flag: &'static str| if visit.is_plain_http() { flag } else { "" };
+    let http = plain("--plain-http ");
+    let mut all = match &name.reference {
+        _ if kind == IMAGE => {
+            let podman = format!("podman pull {}{full}", plain("--tls-verify=false "));
+            return vec![("Docker", format!("docker pull {full}")), ("Podman", podman)];
+        }
+        Reference::Tag(tag) if kind.contains("cncf.helm") => {
+            // A tag cannot contain `+`, so Helm replaces it with `_`.
+            let version = tag.as_str().replace('_', "+");
+            return vec![("Helm", format!("helm pull {http}oci://{host}/{repo} --version {version}"))];
+        }
+        _ if kind.contains("cncf.model") => {
+            vec![("modctl", format!("modctl pull {http}--extract-from-remote --extract-dir model {full}"))]
+        }
+        _ if kind.contains("docker.ai.") => vec![("Docker", format!("docker model pull {full}"))],
+        _ => Vec::new(),
+    };
+    let layers: Vec<&ImageLayer> =
+        image.platforms.iter().flat_map(|one| &one.inside).flat_map(|inside| &inside.layers).collect();
+    // `oras pull` silently skips a layer without a title.
+    if !layers.is_empty() && layers.iter().all(|layer| layer.has_title) {
+        all.push(("ORAS", format!("oras pull {http}{full}")));
+    } else if (1..=FILES_MAX).contains(&layers.len()) && have_distinct_names(&layers) {
+        for layer in layers {
+            let file = download::file_name(layer);
+            all.push((
+                "ORAS",
+                format!("oras blob fetch {http}--output {file} {host}/{repo}@{}", layer.digest),
+            ));
+        }
+    } else {
+        all.push((
+            "ORAS",
+            format!("oras copy {}--to-oci-layout {full} artifact", plain("--from-plain-http ")),
+        ));
+    }
+    all
 }
 
 /// Returns whether no file would overwrite another. Files in different directories can have the same name.

@@ -1,9 +1,12 @@
-//! The image page: pull commands and image details.
+//! The image page: a summary, and tabs with the details.
 
 mod config;
 mod contents;
+mod history;
 mod parts;
+mod sbom;
 mod states;
+mod tabs;
 
 use maud::{Markup, html};
 use trow_api_admin::artifact::{self, AttachmentKind};
@@ -14,86 +17,93 @@ use trow_raft_types::Reference;
 
 use super::expiring::Expiring;
 use super::{
-    ImageName, attachment_marks, breadcrumbs, commands, deleted, immutable_mark, last_pull, optional,
-    pullers, pushed, unavailable,
+    ImageName, breadcrumbs, commands, deleted, immutable_mark, last_pull, optional, pullers, pushed,
+    unavailable,
 };
 use crate::markup::{self, counted, number};
 use crate::vulnerabilities::findings;
 use crate::{Failure, Page, PageRequest};
 use contents::Contents;
+use tabs::Tab;
 
 pub(super) async fn page(visit: &PageRequest, name: &ImageName) -> Result<Page, Failure> {
     let request = GetImage { name: name.target() };
-    let (detail, may_run) = tokio::join!(visit.call(request.clone()), states::policy_decision(visit, name));
-    let detail = match detail {
+    let detail = match visit.call(request.clone()).await {
         Ok(detail) => detail,
         Err(error) => return deleted::page(visit, &name.target(), error).await,
     };
-    let of_scan = findings::request(visit, name.with(Reference::Digest(detail.image.digest)).full())?;
-    let skipped = of_scan.after.unwrap_or(0);
-    let (expiring, contents, scan) = tokio::join!(
+    let tab = Tab::requested(visit, &detail);
+    let (may_run, expiring, contents, content) = tokio::join!(
+        states::policy_decision(visit, name, &detail),
         Expiring::fetch(visit, name.target()),
         Contents::fetch(visit, name, &detail),
-        optional(visit, detail.image.vulnerabilities.is_some(), of_scan)
+        tab_content(visit, name, &detail, tab),
     );
-    let findings = scan.map(|scan| match scan {
-        Ok(scan) => findings::section(visit, &scan, skipped),
-        Err(_) => unavailable("The vulnerabilities"),
-    });
-    let main = main(
-        visit,
-        name,
-        &detail,
-        may_run.filter(|_| detail.image.kind == IMAGE),
-        &expiring,
-        &contents,
-        findings,
-    );
+    let main = html! {
+        (heading(visit, name, &detail))
+        (expiring.remark())
+        (states::all(visit, name, &detail, may_run))
+        (contents.properties())
+        (commands::pull(visit, name, &detail.image))
+        div.tab-row { (tabs::links(visit, name, &detail, tab)) (actions(visit, name, &detail)) }
+        div #tab { (content?) @if tab == Tab::Layers { (contents.sections(visit, name)) } }
+        @if let Some(why) = detail.may.why_not.as_ref().filter(|_| visit.is_logged_in()) { p.soft.wrap.first { (markup::sentence(why)) } }
+    };
     let page = super::page(format!("{}{}", name.repo, name.short_suffix()), main)
         .command(format!("trow inspect {}", name.full()))
         .json(&request)
         .stale(detail.stale);
-    if !visit.may_cluster(ClusterPermission::Audit) {
+    if tab != Tab::History || !visit.may_cluster(ClusterPermission::Audit) {
         return Ok(page);
     }
     let (visit, name) = (visit.clone(), name.with(Reference::Digest(detail.image.digest)));
     Ok(page.defer(async move { pullers::section(&pullers::fetch(&visit, &name).await) }))
 }
 
-fn main(
-    visit: &PageRequest,
-    name: &ImageName,
-    detail: &ImageDetails,
-    may_run: Option<Markup>,
-    expiring: &Expiring,
-    contents: &Contents,
-    findings: Option<Markup>,
-) -> Markup {
-    let (image, platform) = (&detail.image, parts::chosen(visit, detail));
-    let config = platform.and_then(|one| one.inside.as_ref()?.config.as_ref());
+fn heading(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Markup {
+    let config = parts::chosen(visit, detail).and_then(|one| one.inside.as_ref()?.config.as_ref());
     let immutable = visit.permissions().rules().immutable_tags(&name.repo);
     let is_immutable = matches!(&name.reference, Reference::Tag(tag) if immutable.contains(tag));
     html! {
         (breadcrumbs(visit, Some(&name.repo)))
         h1 { (markup::repo_name(name.repo.as_str())) (name.short_suffix()) @if is_immutable { " " (immutable_mark()) } }
-        @if let Some(description) = &image.description { p.wrap #description { bdi { (description) } } }
+        @if let Some(description) = &detail.image.description { p.wrap #description { bdi { (description) } } }
         p.lede { (summary(visit, name, detail)) }
         (config::source(&detail.annotations, config))
-        (markup::update_notice(&image.digest.hex()))
-        p.states { (states::signed(detail)) @if let Some(may_run) = may_run { (may_run) } (states::replication(detail)) (states::cached(detail)) span { (attachment_marks(image)) } }
-        (expiring.remark())
-        (contents.properties())
-        h2 { "Pull commands" }
-        (commands::pull(visit, name, image))
-        (findings.unwrap_or_default())
-        (parts::platforms_and_layers(visit, name, detail))
-        @if !detail.attached.is_empty() || !detail.moves.is_empty() {
-            div.two { (attached(visit, name, detail)) (tag_history(visit, name, detail)) }
+        (markup::update_notice(&detail.image.digest.hex()))
+    }
+}
+
+async fn tab_content(
+    visit: &PageRequest,
+    name: &ImageName,
+    detail: &ImageDetails,
+    tab: Tab,
+) -> Result<Markup, Failure> {
+    Ok(match tab {
+        Tab::Layers => parts::platforms_and_layers(visit, name, detail),
+        Tab::Vulnerabilities => {
+            let request = findings::request(visit, name.with(Reference::Digest(detail.image.digest)).full())?;
+            let skipped = request.after.unwrap_or(0);
+            match optional(visit, true, request).await {
+                Some(Ok(scan)) => findings::section(visit, &scan, skipped),
+                _ => unavailable("The vulnerabilities"),
+            }
         }
-        (contents.sections(visit, name))
-        @if let Some(config) = config.filter(|_| image.kind == IMAGE) { (config::section(platform.and_then(|one| one.platform.as_deref()), config)) }
+        Tab::Sbom => sbom::section(visit, name, detail).await,
+        Tab::History => history::section(visit, name, detail),
+        Tab::Details => details(visit, name, detail),
+    })
+}
+
+fn details(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Markup {
+    let platform = parts::chosen(visit, detail).filter(|_| detail.image.kind == IMAGE);
+    let config =
+        platform.and_then(|one| Some((one.platform.as_deref(), one.inside.as_ref()?.config.as_ref()?)));
+    html! {
+        (attached(visit, name, detail))
+        @if let Some((platform, config)) = config { (config::section(platform, config)) }
         (config::pairs("Annotations", &detail.annotations))
-        @if visit.is_logged_in() { (actions(visit, name, detail)) }
     }
 }
 
@@ -129,9 +139,11 @@ fn summary(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Mark
 
 fn attached(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Markup {
     html! {
-        @if !detail.attached.is_empty() {
-            section {
-                h2 { "Attached artifacts" }
+        section #attached {
+            h2 { "Attached artifacts" }
+            @if detail.attached.is_empty() {
+                p.soft { "This repository has no signature, SBOM or other artifact for it." }
+            } @else {
                 table { tbody { @for one in &detail.attached {
                     @let when = pushed(one.at.as_deref(), &one.by);
                     tr {
@@ -149,39 +161,10 @@ fn attached(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Mar
     }
 }
 
-fn tag_history(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Markup {
-    let may_move = visit.is_logged_in() && detail.may.move_tag;
-    html! {
-        @if !detail.moves.is_empty() {
-            section {
-                h2 { "History of " (name.reference) }
-                table #moves { tbody { @for one in &detail.moves {
-                    tr {
-                        td { (pushed(one.at.as_deref(), &one.by)) }
-                        td {
-                            @if one.exists { (name.other(visit, &one.place)) }
-                            @else { span.mono.soft { (super::display_name(&one.place)) } span.soft { ", deleted" } }
-                        }
-                        @if may_move {
-                            td.n {
-                                @if one.exists && one.place.digest != detail.image.digest {
-                                    @let to = one.place.digest.to_string();
-                                    a href=(name.link(visit, &[("do", "point-back"), ("to", &to)])) { "Roll back to this image" }
-                                }
-                            }
-                        }
-                    }
-                } } }
-            }
-        }
-    }
-}
-
 fn actions(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Markup {
     let (may, image) = (&detail.may, &detail.image);
     html! {
-        @if may.delete_tag || may.delete_image || may.why_not.is_some() { h2 { "Delete" } }
-        @if may.delete_tag || may.delete_image {
+        @if visit.is_logged_in() && (may.delete_tag || may.delete_image) {
             p.acts {
                 @if may.delete_tag { a href=(name.link(visit, &[("do", "delete-tag")])) { "Delete the tag " (name.reference) } }
                 @if may.delete_image {
@@ -191,6 +174,5 @@ fn actions(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Mark
                 }
             }
         }
-        @if let Some(why) = &may.why_not { p.soft.wrap { (markup::sentence(why)) } }
     }
 }

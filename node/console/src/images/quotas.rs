@@ -59,30 +59,32 @@ impl Quotas {
         html! {
             @if !quotas.is_empty() {
                 h2 #quotas { @if quotas.len() == 1 { "Quota" } @else { "Quotas" } }
-                table { tbody { @for quota in quotas { (row(quota)) } } }
+                table { tbody { @for quota in quotas { (usage_row(html! { code { (quota.repos.join(", ")) } }, quota.used, quota.size)) } } }
             }
         }
     }
 }
 
-fn row(quota: &QuotaUsage) -> Markup {
-    let label = format!("{} of {}", human_bytes(quota.used), human_bytes(quota.size));
-    let parts = [("a", quota.used.min(quota.size)), ("rest", quota.size.saturating_sub(quota.used))];
+/// Renders a table row with a bar, which changes its colour from 90%.
+pub(crate) fn usage_row(name: Markup, used: u64, size: u64) -> Markup {
+    let label = format!("{} of {}", human_bytes(used), human_bytes(size));
+    let class = if used >= size - size / 10 { "nearly-full" } else { "a" };
     html! {
         tr {
-            th.wrap scope="row" { code { (quota.repos.join(", ")) } }
-            td.drawn { (markup::bar(&label, &parts, quota.size)) }
-            td.n { (markup::size(quota.used)) " of " (markup::size(quota.size)) }
+            th.wrap scope="row" { (name) }
+            td.drawn { (markup::bar(&label, &[(class, used.min(size)), ("rest", size.saturating_sub(used))], size)) }
+            td.n { (markup::size(used)) " of " (markup::size(size)) }
         }
     }
 }
 
-fn warning(quota: &QuotaUsage) -> Markup {
+/// Renders a warning if the quota rejects pushes.
+pub(crate) fn warning(quota: &QuotaUsage) -> Markup {
     let why = match quota {
         _ if quota.used >= quota.size => {
             "is full, so pushes are rejected. Delete images, including untagged ones"
         }
-        _ if quota.unreferenced >= quota.size => "is blocked by unfinished pushes. Free their space below",
+        _ if quota.unreferenced >= quota.size => "is blocked by unfinished pushes. Free their space",
         _ => return html! {},
     };
     markup::remark(

@@ -7,7 +7,7 @@ use trow_api_policy::access::{ClusterPermission, Verb};
 use trow_raft_types::{Digest, RepoName};
 
 use super::quotas::Quotas;
-use super::{about, breadcrumbs, commands, last_pull, pushed, repo_link};
+use super::{about, breadcrumbs, commands, last_pull, newest_push, repo_link};
 use crate::markup::{self, counted, number};
 use crate::{Failure, Page, PageRequest};
 
@@ -107,7 +107,7 @@ fn column(visit: &PageRequest, label: &str, order: &str, class: &str) -> Markup 
 }
 
 fn row(visit: &PageRequest, repo: &RepositorySummary) -> Markup {
-    let when = repo.newest.as_ref().map(|newest| pushed(newest.at.as_deref(), &newest.by));
+    let when = repo.newest.as_ref().map(newest_push);
     html! {
         tr {
             th.wrap scope="row" {

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use trow_api_admin::artifact::AttachmentKind;
 use trow_api_admin::endpoints::browse::{ListImages, ListRepositories, sees_untagged};
 use trow_api_admin::types::browse::{ImageList, ImageSummary, PlatformImage};
 use trow_api_admin::types::target::Target;
@@ -17,7 +18,7 @@ use super::{
     repos, short,
 };
 use crate::markup::{self, State, counted, number};
-use crate::vulnerabilities::findings;
+use crate::vulnerabilities::severity;
 use crate::{Failure, Page, PageRequest};
 
 /// The maximum number of platform columns, and of tags per row.
@@ -32,6 +33,8 @@ struct Columns<'i> {
     has_signers: bool,
     has_scans: bool,
     has_checkboxes: bool,
+    /// The description at the top of the page, which rows do not repeat.
+    description: Option<&'i str>,
 }
 
 pub(super) async fn page(visit: &PageRequest, repo: &RepoName) -> Result<Page, Failure> {
@@ -93,6 +96,7 @@ fn main(
     html! {
         (breadcrumbs(visit, None))
         h1 { (markup::repo_name(repo.as_str())) }
+        @if let Some(text) = description(&images.images) { p.wrap #description { bdi { (text) } } }
         p.lede #totals data-live {
             @if is_untagged {
                 (counted(images.total, "image has", "images have")) " no tag."
@@ -138,6 +142,10 @@ fn main(
     }
 }
 
+fn description(images: &[ImageSummary]) -> Option<&str> {
+    images.first()?.description.as_deref()
+}
+
 fn table(visit: &PageRequest, repo: &RepoName, images: &[ImageSummary], expiring: &Expiring) -> Markup {
     let has_checkboxes =
         delete_tags::is_offered(visit, repo) && images.iter().any(|image| !image.tags.is_empty());
@@ -152,10 +160,9 @@ fn table(visit: &PageRequest, repo: &RepoName, images: &[ImageSummary], expiring
                 }
                 @if columns.has_others { th.wide-only scope="col" { "Other platforms" } }
                 @if columns.has_scans { th.wide-only scope="col" { "Vulnerabilities" } }
-                @if columns.has_signers { th.wide-only scope="col" { "Signed by" } }
+                @if columns.has_signers { th.wide-only scope="col" { "Signature" } }
                 th.wide-only scope="col" { @if repo.is_cached() { "Cached" } @else { "Pushed" } }
                 th.wide-only scope="col" { "Last pulled" }
-                th.wide-only scope="col" { "Digest" }
             } }
             tbody { @for image in images { (row(visit, repo, image, &columns, expiring)) } }
         }
@@ -173,10 +180,13 @@ fn row(
     let name = |reference| ImageName { repo: repo.clone(), reference };
     let (link, immutable) =
         (|reference| name(reference).link(visit, &[]), visit.permissions().rules().immutable_tags(repo));
-    let (when, by_digest) =
-        (pushed(image.pushed_at.as_deref(), &image.by), link(Reference::Digest(image.digest)));
+    let by_digest = link(Reference::Digest(image.digest));
+    let when = html! {
+        (pushed(image.pushed_at.as_deref(), &image.by))
+        @if let Some(by) = &image.restored_by { span.sub { "restored by " bdi { (by) } } }
+    };
     let more = image.tag_count.saturating_sub(TAGS_MAX as u64);
-    let vulnerabilities = image.vulnerabilities.as_ref().map(findings::summary).unwrap_or_default();
+    let vulnerabilities = image.vulnerabilities.as_ref().map(severity::brief).unwrap_or_default();
     html! {
         tr {
             th scope="row" {
@@ -192,8 +202,11 @@ fn row(
                     @if more > 0 { a href=(by_digest) { "and " (number(more)) " more" } }
                     @if image.tags.is_empty() { a.mono.name href=(by_digest) { (short(&image.digest)) } (expiring.mark(&name(Reference::Digest(image.digest)))) }
                 }
-                (attachment_marks(image))
-                (about(&image.kind, image.description.as_deref()))
+                span.marks {
+                    @if !image.tags.is_empty() { span.mono.soft.digest title=(image.digest) { (short(&image.digest)) } }
+                    (attachment_marks(image))
+                }
+                (about(&image.kind, image.description.as_deref().filter(|it| Some(*it) != columns.description)))
                 span.small { (when) }
                 @if columns.has_scans { span.small { (vulnerabilities) } }
             }
@@ -207,13 +220,13 @@ fn row(
                 td.wide-only {
                     @match &image.signed_by {
                         Some(keys) => { (markup::state(State::Up, markup::list(keys))) }
-                        None => { span.soft { "unknown" } }
+                        None if image.attachments.contains(&AttachmentKind::Signature) => { span.soft.whole { "not verified" } }
+                        None => { span.soft.whole { "none attached" } }
                     }
                 }
             }
-            td.wide-only { (when) }
+            td.wide-only.stacked { (when) }
             td.wide-only.whole { (last_pull(image.last_pulled_at.as_deref())) }
-            td.wide-only.mono.soft { (short(&image.digest)) }
         }
     }
 }
@@ -246,8 +259,14 @@ impl<'i> Columns<'i> {
         platforms.truncate(COLUMNS_MAX);
         let has_signers = images.iter().any(|image| image.signed_by.is_some());
         let has_scans = images.iter().any(|image| image.vulnerabilities.is_some());
-        let mut columns =
-            Columns { platforms, has_others: false, has_signers, has_scans, has_checkboxes: false };
+        let mut columns = Columns {
+            platforms,
+            has_others: false,
+            has_signers,
+            has_scans,
+            has_checkboxes: false,
+            description: description(images),
+        };
         columns.has_others = images.iter().any(|image| !columns.others(image).0.is_empty());
         columns
     }

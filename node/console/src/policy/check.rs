@@ -68,7 +68,8 @@ pub(super) fn sections(answered: &CheckResult, shows_policy: bool) -> Markup {
     }
 }
 
-fn outcome(decision: &ImageDecision) -> (State, String) {
+/// Returns the decision as a sentence, with the reason for a denial.
+pub(crate) fn outcome(decision: &ImageDecision) -> (State, String) {
     let (state, answer) = match (decision.verdict.as_str(), decision.mode.as_str()) {
         ("allow", _) if !decision.warnings.is_empty() => {
             return (State::Warn, format!("Allowed with a warning: {}.", decision.warnings.join("; ")));

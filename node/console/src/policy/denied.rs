@@ -15,7 +15,7 @@ use crate::{ApiError, PageRequest, activity, markup};
 const ROWS: usize = 50;
 
 /// The denials, newest first.
-pub(super) struct Denials {
+pub(crate) struct Denials {
     rows: Vec<Row>,
     /// Whether the audit log may have more denials than were read.
     has_more: bool,
@@ -58,7 +58,7 @@ impl Denial {
 }
 
 impl Denials {
-    pub(super) async fn read(visit: &PageRequest) -> Result<Denials, ApiError> {
+    pub(crate) async fn read(visit: &PageRequest) -> Result<Denials, ApiError> {
         let query = QueryAudit::of_types(&["admission.denied"]).newest(1000);
         Ok(Denials::of(visit.call(query).await?))
     }
@@ -90,6 +90,19 @@ impl Denials {
         }
     }
 
+    /// Renders the headline and the first `rows` denials in brief.
+    pub(crate) fn summary(&self, visit: &PageRequest, rows: usize) -> Markup {
+        html! {
+            p.figure { (self.headline()) }
+            @if !self.rows.is_empty() {
+                table { tbody { @for row in self.rows.iter().take(rows) { tr {
+                    th.wrap scope="row" { (row.image(visit)) span.sub { (row.why()) } }
+                    td.end.wrap { (markup::time_of(&row.last)) span.sub { (row.denial.namespace) } }
+                } } } }
+            }
+        }
+    }
+
     pub(super) fn table(&self, visit: &PageRequest) -> Markup {
         html! {
             @if !self.rows.is_empty() {
@@ -111,19 +124,29 @@ impl Denials {
 }
 
 impl Row {
+    fn why(&self) -> Markup {
+        html! { (self.denial.why) @if let Some(harmless) = self.denial.not_enforced { " " span.soft { "(" (harmless) ")" } } }
+    }
+
+    fn image(&self, visit: &PageRequest) -> Markup {
+        let Denial { namespace, image, .. } = &self.denial;
+        html! {
+            @if image.is_empty() {
+                span.soft { "not evaluated" }
+            } @else {
+                a href=(visit.link("admission/", &[("image", image), ("namespace", namespace)])) { (image) }
+            }
+        }
+    }
+
     fn markup(&self, visit: &PageRequest) -> Markup {
-        let Denial { namespace, object, image, why, not_enforced: harmless } = &self.denial;
-        let why = html! { (why) @if let Some(harmless) = harmless { " " span.soft { "(" (harmless) ")" } } };
+        let (Denial { namespace, object, .. }, why) = (&self.denial, self.why());
         html! {
             tr {
                 td { (markup::time_of(&self.last)) }
                 td.wide-only.wrap { (namespace) br; span.soft { (object) } }
                 th.wrap scope="row" {
-                    @if image.is_empty() {
-                        span.soft { "not evaluated" }
-                    } @else {
-                        a href=(visit.link("admission/", &[("image", image), ("namespace", namespace)])) { (image) }
-                    }
+                    (self.image(visit))
                     span.small { (namespace) ", " (object) ": " (why) }
                 }
                 td.wide-only.wrap { (why) }

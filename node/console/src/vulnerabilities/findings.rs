@@ -1,12 +1,13 @@
-//! The findings of one image, as a section of the image page and as a page of their own, which upstream images need.
+//! The findings of one image, as a tab of the image page and as a page of their own, which upstream images need.
 
 use maud::{Markup, html};
 use trow_api_admin::endpoints::scan::{GetImageScan, RequestScan};
-use trow_api_admin::types::scan::{ImageScan, ScanSummary, database_age};
-use trow_api_policy::vulnerability::{Finding, Severity};
+use trow_api_admin::types::scan::{ImageScan, database_age};
+use trow_api_policy::vulnerability::{Counts, Finding};
 use trow_raft_types::clock;
 
-use crate::markup::{self, State, shell_word};
+use super::severity;
+use crate::markup::{self, State, number, shell_word};
 use crate::{Failure, Page, PageRequest, Reply};
 
 /// The number of findings on one page.
@@ -18,6 +19,7 @@ pub(crate) fn request(visit: &PageRequest, name: String) -> Result<GetImageScan,
         name,
         host: None,
         order: visit.choice("order")?,
+        fixable: visit.parsed("fixable")?.unwrap_or(false),
         n: Some(PAGE),
         after: visit.parsed("after")?,
     })
@@ -46,25 +48,26 @@ pub(super) async fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
     Ok(page.command(format!("trow scan image {}", shell_word(name))).json(&request).stale(scan.stale).into())
 }
 
-/// Renders the counts. Only a complete and recent scan without findings looks healthy.
-pub(crate) fn summary(summary: &ScanSummary) -> Markup {
-    let state = match summary.counts.reaches(Severity::High) {
-        true => State::Bad,
-        false if summary.is_clean() => State::Up,
-        false => State::Warn,
-    };
-    markup::state(state, summary.to_string())
-}
-
 /// Renders the findings, of which `skipped` are on earlier pages.
 pub(crate) fn section(visit: &PageRequest, scan: &ImageScan, skipped: usize) -> Markup {
     let platforms: Vec<&str> = scan.platforms.iter().filter_map(|it| it.platform.as_deref()).collect();
     let end = skipped.saturating_add(scan.findings.len());
     let next = ((end as u64) < scan.total).then(|| end.to_string());
-    let name = format!("{}@{}", scan.repo, scan.digest);
+    let (name, is_filtered) =
+        (format!("{}@{}", scan.repo, scan.digest), visit.field("fixable") == Some("true"));
     html! {
         h2 #vulnerabilities { "Vulnerabilities " @if !platforms.is_empty() { small { bdi { (markup::list(&platforms)) } } } }
-        p.wrap { (summary(&scan.summary)) @if let Some(date) = scan.summary.database { ". " span.soft { (database_age(date)) } } }
+        div.wrap #result { (severity::summary(&scan.summary)) }
+        p.soft {
+            @if scan.summary.counts != Counts::default() {
+                (number(scan.summary.fixable.total())) " of " (number(scan.summary.counts.total())) " have a fix. "
+                a href=(visit.link_here(&[("fixable", if is_filtered { "" } else { "true" }), ("after", "")])) {
+                    @if is_filtered { "Show all findings" } @else { "Show only fixable findings" }
+                }
+                ". "
+            }
+            @if let Some(date) = scan.summary.database { (database_age(date)) }
+        }
         @for why in scan.platforms.iter().filter_map(|it| it.failure.as_ref()) { p.wrap.soft { "The last scan failed: " bdi { (why) } } }
         @if scan.platforms.iter().any(|it| !it.is_current) {
             @if let Some(problem) = &scan.worker_problem { (markup::remark(State::Warn, problem)) }
@@ -112,13 +115,13 @@ fn row(
     html! {
         tr {
             th.wrap scope="row" {
-                a href=(visit.link("vulnerabilities/", &[("id", id)])) { bdi { (id) } }
-                @if !title.is_empty() { div.soft { bdi { (title) } } }
+                a.name href=(visit.link("vulnerabilities/", &[("id", id)])) { bdi { (id) } }
+                @if !title.is_empty() { span.sub { bdi { (title) } } }
             }
-            td { (severity) }
+            td { (severity::label(*severity)) }
             td.wrap {
                 bdi { (package.name) " " (package.version) }
-                @if !package.path.is_empty() { div.soft { bdi { (package.path) } } }
+                @if !package.path.is_empty() { span.sub { bdi { (package.path) } } }
                 span.small { @if fixed_in.is_some() { "fixed in " } (fix) }
             }
             td.wrap.wide-only { (fix) }

@@ -63,8 +63,9 @@ fn truncation(file: &TextFile) -> Markup {
     html! { @if file.truncated { small { "only the beginning: pull the chart for the rest" } } }
 }
 
-fn packages(visit: &PageRequest, name: &ImageName, sbom: &Sbom) -> Markup {
-    let shown = sbom.packages.len() as u64;
+pub(super) fn packages(visit: &PageRequest, name: &ImageName, sbom: &Sbom) -> Markup {
+    let (shown, has_licenses) =
+        (sbom.packages.len() as u64, sbom.packages.iter().any(|it| it.license.is_some()));
     html! {
         h2 #packages {
             "Packages "
@@ -75,18 +76,21 @@ fn packages(visit: &PageRequest, name: &ImageName, sbom: &Sbom) -> Markup {
             }
         }
         form.row action={ (name.link(visit, &[])) "#packages" } {
+            @for kept in ["tab", "platform"] {
+                @if let Some(value) = visit.field(kept) { input type="hidden" name=(kept) value=(value); }
+            }
             label { "Name contains " input name="package" size="26" value=[visit.field("package")]; }
             button { "Filter" }
         }
         @if shown > 0 {
             table.first {
-                thead { tr { th scope="col" { "Package" } th scope="col" { "Version" } th.wide-only scope="col" { "License" } } }
+                thead { tr { th scope="col" { "Package" } th scope="col" { "Version" } @if has_licenses { th.wide-only scope="col" { "License" } } } }
                 tbody { @for package in &sbom.packages {
                     @let license = package.license.as_deref().unwrap_or_default();
                     tr {
                         th.wrap scope="row" { (package.name) span.small { (license) } }
                         td.wrap.mono { (package.version.as_deref().unwrap_or_default()) }
-                        td.wrap.soft.wide-only { (license) }
+                        @if has_licenses { td.wrap.soft.wide-only { (license) } }
                     }
                 } }
             }

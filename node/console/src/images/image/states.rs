@@ -1,58 +1,95 @@
-//! The status line of an image: its signatures, policy decision and replication.
+//! The summary of an image: its signature, findings, policy decision and replicas.
 
 use std::time::Duration;
 
 use maud::{Markup, html};
+use trow_api_admin::artifact::AttachmentKind;
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::policy::ExplainImages;
-use trow_api_admin::types::browse::ImageDetails;
+use trow_api_admin::types::browse::{IMAGE, ImageDetails};
 use trow_api_admin::types::policy::ExplainRequest;
+use trow_raft_types::Reference;
 
 use crate::PageRequest;
-use crate::images::ImageName;
+use crate::images::{ImageName, attachment_marks};
 use crate::markup::{self, State, counted, state};
+use crate::policy::check::outcome;
+use crate::vulnerabilities::severity;
 
 /// The timeout for policy evaluation, which may have to fetch signatures.
 const POLICY_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) fn signed(detail: &ImageDetails) -> Markup {
+pub(super) fn all(
+    visit: &PageRequest,
+    name: &ImageName,
+    detail: &ImageDetails,
+    may_run: Option<Markup>,
+) -> Markup {
+    let (image, cached) = (&detail.image, cached(detail));
     html! {
-        @if let Some(keys) = &detail.image.signed_by { (state(State::Up, format!("signed by {}", markup::list(keys)))) }
+        dl.states {
+            div #signature {
+                dt { "Signature" }
+                dd {
+                    @match &image.signed_by {
+                        Some(keys) => (state(State::Up, format!("signed by {}", markup::list(keys)))),
+                        None if image.attachments.contains(&AttachmentKind::Signature) => "attached, but not verified",
+                        None => span.soft { "none attached" },
+                    }
+                    @if !image.attachments.is_empty() {
+                        a.marks href=(name.link(visit, &[("tab", "details")])) { (attachment_marks(image)) }
+                    }
+                }
+            }
+            @if let Some(summary) = &image.vulnerabilities {
+                div #counts { dt { "Vulnerabilities" } dd { (severity::summary(summary)) } }
+            }
+            @if let Some(may_run) = may_run { div #admission { dt { "Admission" } dd { (may_run) } } }
+            @if !cached.0.is_empty() { div { dt { "Cache" } dd { (cached) } } }
+            @if !detail.nodes.is_empty() || detail.missing > 0 { div { dt { "Replicas" } dd { (replication(detail)) } } }
+        }
     }
 }
 
-/// Renders the policy decision. Returns `None` if no policy is set or the user may not query it.
-pub(super) async fn policy_decision(visit: &PageRequest, name: &ImageName) -> Option<Markup> {
-    if visit.is_poll() || !visit.permissions().is_authenticated() {
+/// Renders the policy decision. Returns `None` for an artifact, if no policy is set, or if the user may not query it.
+pub(super) async fn policy_decision(
+    visit: &PageRequest,
+    name: &ImageName,
+    detail: &ImageDetails,
+) -> Option<Markup> {
+    if visit.is_poll() || !visit.permissions().is_authenticated() || detail.image.kind != IMAGE {
         return None;
     }
     let full = format!("{}/{}", visit.host(), name.full());
     let link = visit.link("admission/", &[("image", &full)]);
-    let request = ExplainRequest { images: vec![full], ..ExplainRequest::default() };
-    let answer = visit.call(Call::json(ExplainImages::default(), &request));
+    let explain = async |image: String| {
+        let request = ExplainRequest { images: vec![image], ..ExplainRequest::default() };
+        visit.call(Call::json(ExplainImages::default(), &request)).await
+    };
+    let answer = async {
+        let answer = explain(full.clone()).await?;
+        // The webhook adds the digest before it evaluates, so the decision by digest is the one that applies.
+        match matches!(name.reference, Reference::Tag(_)) && answer.decisions.iter().any(|it| it.adds_digest)
+        {
+            true => explain(format!("{full}@{}", detail.image.digest)).await,
+            false => Ok(answer),
+        }
+    };
     let Ok(Ok(answer)) = tokio::time::timeout(POLICY_TIMEOUT, answer).await else {
         return Some(html! { a href=(link) { "Check against the policy" } });
     };
     let decision = answer.decisions.first().filter(|_| answer.revision.is_some())?;
-    let (how, words) = match (decision.verdict.as_str(), decision.mode.as_str()) {
-        ("allow", _) if !decision.warnings.is_empty() => (State::Warn, "allow this image with a warning"),
-        ("allow", _) if decision.unchecked.is_empty() => (State::Up, "allow this image"),
-        ("allow", _) => (State::Warn, "allow this image only if it meets requirements that were not checked"),
-        (_, "enforce") => (State::Bad, "deny this image"),
-        _ => (State::Warn, "run this image, but it violates the policy"),
-    };
-    let reason = match (decision.verdict.as_str(), decision.rule.split(" \"").next().unwrap_or_default()) {
-        ("allow", "default") => "no rule denies it".to_owned(),
-        (_, "default") => "no rule allows it".to_owned(),
-        (_, rule) => format!("see {rule}"),
-    };
-    Some(state(
-        how,
-        html! { "In the “" (answer.namespace) "” namespace, Kubernetes would " (words) ": " a href=(link) { (reason) } },
-    ))
+    let (how, words) = outcome(decision);
+    Some(html! {
+        (state(how, words))
+        span.sub {
+            @if decision.verdict == "allow" && decision.unchecked.is_empty() { (markup::sentence(&decision.why)) " " }
+            "For the “" (answer.namespace) "” namespace. " a href=(link) { "See the rule" }
+        }
+    })
 }
 
-pub(super) fn replication(detail: &ImageDetails) -> Markup {
+fn replication(detail: &ImageDetails) -> Markup {
     let nodes = |complete: Option<bool>| -> Vec<&str> {
         detail.nodes.iter().filter(|node| node.complete == complete).map(|node| node.node.as_str()).collect()
     };
@@ -62,13 +99,13 @@ pub(super) fn replication(detail: &ImageDetails) -> Markup {
             .then(|| format!("{} {}", markup::list(nodes), if nodes.len() == 1 { one } else { many }))
     };
     let parts = [
-        (!have.is_empty()).then(|| format!("on {}", markup::list(&have))),
+        (!have.is_empty()).then(|| format!("stored on {}", markup::list(&have))),
         said(&lack, "is still replicating it", "are still replicating it"),
         said(&silent, "did not respond", "did not respond"),
     ];
     let words = parts.into_iter().flatten().collect::<Vec<_>>().join("; ");
     html! {
-        span #copies data-live {
+        span #replicas data-live {
             @if detail.missing > 0 {
                 (state(State::Bad, format!("{} missing: push the image again", counted(detail.missing, "blob or manifest", "blobs or manifests"))))
             } @else if have.is_empty() && lack.is_empty() && !silent.is_empty() {
@@ -85,7 +122,7 @@ pub(super) fn replication(detail: &ImageDetails) -> Markup {
 }
 
 /// Renders the platforms that are complete in the pull-through cache, if this is a cached image.
-pub(super) fn cached(detail: &ImageDetails) -> Markup {
+fn cached(detail: &ImageDetails) -> Markup {
     let platforms = &detail.image.platforms;
     let complete = platforms.iter().filter(|one| one.cached == Some(true));
     let names: Vec<&str> = complete.clone().filter_map(|one| one.platform.as_deref()).collect();

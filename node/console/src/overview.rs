@@ -1,0 +1,139 @@
+//! The front page: health, and a summary of each area that the user may see.
+//!
+//! A part that cannot be loaded says so, and does not keep the others from being shown.
+
+mod cache;
+mod pushes;
+mod storage;
+mod vulnerabilities;
+
+use std::time::Duration;
+
+use maud::{Markup, Render, html};
+use serde::de::DeserializeOwned;
+use trow_api_admin::client::IntoCall;
+use trow_api_admin::endpoint::Json;
+use trow_api_admin::endpoints::browse::ListRepositories;
+use trow_api_admin::endpoints::repository::ListQuotas;
+use trow_api_admin::endpoints::scan::GetScanOverview;
+use trow_api_admin::types::finding::Severity;
+use trow_api_admin::types::status::ClusterStatus;
+use trow_api_admin::warnings;
+use trow_api_policy::access::ClusterPermission;
+use trow_raft_types::clock;
+
+use super::markup::{self, State, counted};
+use super::policy::denied::Denials;
+use super::{Failure, Page, PageRequest, Reply, cluster};
+
+const TITLE: &str = "Overview";
+/// The number of rows in each part.
+const ROWS: usize = 5;
+/// How long the page waits for a part.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The data of a part, or the reason that it is missing.
+type Loaded<T> = Result<T, String>;
+
+pub(crate) async fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
+    let has_scans = visit.console().node.has_scans && visit.permissions().is_authenticated();
+    let (status, repos, quotas, scans) = tokio::join!(
+        load_if(visit.may_cluster(ClusterPermission::View), visit, cluster::STATUS),
+        load(visit, ListRepositories { n: Some(ROWS), ..ListRepositories::default() }),
+        load(visit, ListQuotas { repo: None }),
+        load_if(has_scans, visit, GetScanOverview {}),
+    );
+    let known = status.as_ref().and_then(|status| status.as_ref().ok());
+    let main = html! {
+        div.intro { (health(visit, status.as_ref())) }
+        (pushes::part(visit, &repos))
+        @if let Some(scans) = &scans { (vulnerabilities::part(visit, scans)) }
+        (storage::part(visit, &repos, &quotas, known))
+    };
+    let title =
+        known.and_then(|it| it.verdict.as_ref()).map_or(TITLE.to_owned(), |it| cluster::title(it, TITLE));
+    let stale = known.is_some_and(|it| it.stale) || repos.is_ok_and(|it| it.stale);
+    Ok(Page::new(title, main).stale(stale).defer(slow_parts(visit.clone())).into())
+}
+
+async fn load<T: DeserializeOwned>(
+    visit: &PageRequest,
+    call: impl IntoCall<Response = Json<T>>,
+) -> Loaded<T> {
+    let loaded = tokio::time::timeout(TIMEOUT, visit.call(call)).await;
+    loaded.map_err(|_| "the request timed out".to_owned())?.map_err(|error| error.message)
+}
+
+async fn load_if<T: DeserializeOwned>(
+    is_wanted: bool,
+    visit: &PageRequest,
+    call: impl IntoCall<Response = Json<T>>,
+) -> Option<Loaded<T>> {
+    if is_wanted { Some(load(visit, call).await) } else { None }
+}
+
+fn health(visit: &PageRequest, status: Option<&Loaded<ClusterStatus>>) -> Markup {
+    let (status, verdict) = match status {
+        None => {
+            return html! { h1 { (TITLE) } p.lede { "This page covers the repositories that you can pull from." } };
+        }
+        Some(Ok(status)) => (status, status.verdict.clone().unwrap_or_default()),
+        Some(Err(why)) => {
+            return html! {
+                h1 #headline .health.warn data-live { (markup::icon(State::Warn)) span { "The cluster's health is unknown." } }
+                p.lede #lede data-live { (markup::sentence(why)) }
+            };
+        }
+    };
+    let warnings = warnings::of(status).len() as u64;
+    html! {
+        (cluster::headline(&verdict))
+        p.lede #lede data-live {
+            (cluster::lede(status, &verdict)) " "
+            a href=(visit.link("cluster/", &[])) {
+                @if verdict.severity != Severity::Healthy { "Recommended actions" }
+                @else if warnings > 0 { (markup::state(State::Warn, counted(warnings, "warning", "warnings"))) }
+                @else { "Nodes and replicas" }
+            }
+        }
+    }
+}
+
+/// Renders the parts that query other nodes. They are not refreshed, so each has its time.
+async fn slow_parts(visit: PageRequest) -> Markup {
+    let denials = async {
+        if !visit.may_cluster(ClusterPermission::Audit) {
+            return html! {};
+        }
+        let content = match Denials::read(&visit).await {
+            Ok(denials) => denials.summary(&visit, ROWS),
+            Err(error) => failed(&error.message),
+        };
+        part(
+            "denials",
+            as_of("Admission denials"),
+            Some((visit.link("admission/", &[]), "All denials")),
+            content,
+        )
+    };
+    let (denials, cache) = tokio::join!(denials, cache::part(&visit));
+    html! { (denials) (cache) }
+}
+
+fn as_of(heading: &str) -> Markup {
+    html! { (heading) " " small { "at " (markup::time(clock::now())) } }
+}
+
+/// Renders a part. `more` is the link to its own page, with its label.
+fn part(id: &str, heading: impl Render, more: Option<(String, &str)>, content: Markup) -> Markup {
+    html! {
+        section.part id=(id) data-live {
+            header { h2 { (heading) } @if let Some((link, label)) = more { a href=(link) { (label) } } }
+            (content)
+        }
+    }
+}
+
+fn failed(why: &str) -> Markup {
+    markup::remark(State::Warn, &format!("This could not be loaded: {why}"))
+}
