@@ -73,6 +73,20 @@ def compare(name: str, address: str, cookie: str, with_pushes: bool) -> None:
     print(f"{name:16} overview {overview:6.1f} ms, tag list {tags:6.1f} ms, ratio {overview / tags:.2f}", flush=True)
 
 
+def first_visit(address: str, cookie: str) -> None:
+    """Times the pages once the node no longer reuses the denials, which the overview sends last."""
+    time.sleep(61)
+    for page, path in PAGES.items():
+        connection = http.client.HTTPConnection(address, timeout=120)
+        began = time.monotonic()
+        connection.request("GET", path, headers={"Cookie": cookie})
+        reply = connection.getresponse()
+        shown = time.monotonic() - began
+        reply.read()
+        print(f"first visit      {page}: starts after {shown * 1e3:.1f} ms, ends after {(time.monotonic() - began) * 1e3:.1f} ms")
+        connection.close()
+
+
 def measure(address: str, token: str, scanned: int) -> None:
     admin = {"Authorization": f"Bearer {token}"}
     submit_scans(address, admin, scanned)
@@ -85,6 +99,7 @@ def measure(address: str, token: str, scanned: int) -> None:
     else:
         raise RuntimeError("the overview does not count the scanned images")
     compare("idle", address, cookie, with_pushes=False)
+    first_visit(address, cookie)
     compare("after a push", address, cookie, with_pushes=True)
 
 

@@ -1,7 +1,8 @@
 //! The web console, served under `/ui/` on the client listener.
 //!
 //! - A page is rendered from API responses, which it requests in process as the current user. It can therefore
-//!   show and change no more than that user could through the API.
+//!   show and change no more than that user could through the API. Only the overview's denials are shared, among
+//!   the users who may read the audit log.
 //! - Pages work without JavaScript, load no external resources and use only relative links.
 //! - The console does no background work.
 
@@ -74,16 +75,18 @@ struct Console {
     /// The router for `/v2` and the admin API.
     api: Router,
     large_forms: form::LargeForms,
+    denials: overview::denials::Shared<policy::denied::Denials>,
 }
 
 /// Returns the console's router. `api` serves `/v2` and the admin API.
 pub fn router(node: Node, api: Router) -> Router {
+    let (large_forms, denials) = (form::LargeForms::default(), overview::denials::Shared::new());
     Router::new()
         .route("/", any(serve::redirect_to_ui))
         .route("/ui", any(serve::redirect_to_ui))
         .route("/ui/", any(serve::page))
         .route("/ui/{*path}", any(serve::page))
-        .with_state(Arc::new(Console { node, api, large_forms: form::LargeForms::default() }))
+        .with_state(Arc::new(Console { node, api, large_forms, denials }))
 }
 
 impl Node {

@@ -3,6 +3,7 @@
 //! A part that cannot be loaded says so, and does not keep the others from being shown.
 
 mod cache;
+pub(crate) mod denials;
 mod pushes;
 mod storage;
 mod vulnerabilities;
@@ -20,10 +21,8 @@ use trow_api_admin::types::finding::Severity;
 use trow_api_admin::types::status::ClusterStatus;
 use trow_api_admin::warnings;
 use trow_api_policy::access::ClusterPermission;
-use trow_raft_types::clock;
 
 use super::markup::{self, State, counted};
-use super::policy::denied::Denials;
 use super::{Failure, Page, PageRequest, Reply, cluster};
 
 const TITLE: &str = "Overview";
@@ -101,27 +100,12 @@ fn health(visit: &PageRequest, status: Option<&Loaded<ClusterStatus>>) -> Markup
 
 /// Renders the parts that query other nodes. They are not refreshed, so each has its time.
 async fn slow_parts(visit: PageRequest) -> Markup {
-    let denials = async {
-        if !visit.may_cluster(ClusterPermission::Audit) {
-            return html! {};
-        }
-        let content = match Denials::read(&visit).await {
-            Ok(denials) => denials.summary(&visit, ROWS),
-            Err(error) => failed(&error.message),
-        };
-        part(
-            "denials",
-            as_of("Admission denials"),
-            Some((visit.link("admission/", &[]), "All denials")),
-            content,
-        )
-    };
-    let (denials, cache) = tokio::join!(denials, cache::part(&visit));
+    let (denials, cache) = tokio::join!(denials::part(&visit), cache::part(&visit));
     html! { (denials) (cache) }
 }
 
-fn as_of(heading: &str) -> Markup {
-    html! { (heading) " " small { "at " (markup::time(clock::now())) } }
+fn as_of(heading: &str, at: u64) -> Markup {
+    html! { (heading) " " small { "at " (markup::time(at)) } }
 }
 
 /// Renders a part. `more` is the link to its own page, with its label.

@@ -136,10 +136,11 @@ fn a_denied_push_passes_its_head_requests_so_that_the_client_gets_the_reason() {
     };
     let manifest = format!("manifests/{}", digest(&image));
     assert_eq!(send("pull,push", "HEAD", &manifest).status, 404);
-    assert_eq!(
-        [send("pull", "HEAD", &manifest).status, send("pull,push", "GET", &manifest).status],
-        [403; 2]
-    );
+    for (scope, method) in
+        [("pull", "HEAD"), ("pull,push,delete", "HEAD"), ("*", "HEAD"), ("pull,push", "GET")]
+    {
+        assert_eq!(send(scope, method, &manifest).status, 403, "{scope} {method}");
+    }
     assert!(send("pull,push", "POST", "blobs/uploads/").body.contains("stranger may not push to team/app"));
 }
 

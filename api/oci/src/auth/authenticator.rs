@@ -128,9 +128,11 @@ impl AccessRequest {
     }
 
     /// Returns whether a logged-in sender has requested a token to push to this repository, and may not do that.
+    /// A token for deletion is excluded, because its client would take a 404 to mean that the image is deleted.
     fn precedes_denied_push(&self, sender: &Sender) -> bool {
         let is_logged_in = sender.method == AuthMethod::Token && sender.permissions.is_authenticated();
-        matches!(&self.scope, RequiredScope::For(resource) if is_logged_in && sender.covers(resource, Verb::Create))
+        let is_for_push = |on| sender.covers(on, Verb::Create) && !sender.covers(on, Verb::Delete);
+        matches!(&self.scope, RequiredScope::For(resource) if is_logged_in && is_for_push(resource))
             && self.permission.repo().is_some_and(|repo| !sender.permissions.may(Verb::Create, repo))
     }
 

@@ -1,4 +1,4 @@
-//! Adapts a table to a terminal: relative times, abbreviated digests and fewer columns.
+//! Adapts a table to a terminal: relative times, abbreviated digests and findings, and fewer columns.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
@@ -9,6 +9,9 @@ use super::{GAP, Table};
 use crate::ls::short_digest;
 
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
+
+/// The header of every column that contains a [`ScanSummary`](trow_api_admin::types::scan::ScanSummary).
+const FINDINGS: &str = "VULNERABILITIES";
 
 /// The headers of the columns that may be adapted.
 #[derive(Clone, Copy, Default)]
@@ -32,11 +35,14 @@ impl Table {
     /// Formats the table for a terminal. No cell is cut, so the essential columns may still exceed `width`.
     pub(super) fn fitted(mut self, width: usize, now: SystemTime) -> String {
         let Columns { times, digests, droppable } = self.columns;
-        self.rewrite(times, |cell| relative(cell, now));
+        self.rewrite(times, |cell| each_word(cell, |word| relative(word, now)));
         let is_too_wide =
             |table: &Table| table.widths().iter().map(|it| it + GAP.len()).sum::<usize>() > width + GAP.len();
         if is_too_wide(&self) {
-            self.rewrite(digests, |cell| cell.parse().ok().as_ref().map(short_digest));
+            self.rewrite(digests, |cell| {
+                each_word(cell, |word| word.parse().ok().as_ref().map(short_digest))
+            });
+            self.rewrite(&[FINDINGS], |cell| most_severe(cell).unwrap_or_else(|| cell.to_owned()));
         }
         // Columns without content go first.
         let mut order = droppable.to_vec();
@@ -62,15 +68,26 @@ impl Table {
         self.rows.iter().skip(1).any(|row| !matches!(&*row[column], "" | "-"))
     }
 
-    fn rewrite(&mut self, heads: &[&str], new: impl Fn(&str) -> Option<String>) {
+    fn rewrite(&mut self, heads: &[&str], new: impl Fn(&str) -> String) {
         for at in Vec::from_iter(heads.iter().filter_map(|head| self.column(head))) {
             for cell in self.rows.iter_mut().skip(1).map(|row| &mut row[at]) {
-                *cell =
-                    Vec::from_iter(cell.split(' ').map(|word| new(word).unwrap_or_else(|| word.to_owned())))
-                        .join(" ");
+                *cell = new(cell);
             }
         }
     }
+}
+
+fn each_word(cell: &str, new: impl Fn(&str) -> Option<String>) -> String {
+    Vec::from_iter(cell.split(' ').map(|word| new(word).unwrap_or_else(|| word.to_owned()))).join(" ")
+}
+
+/// Abbreviates `1 high, 2 medium, 3 low` to `1 high, 5 more`, and keeps the caveats that follow.
+fn most_severe(summary: &str) -> Option<String> {
+    let end = [" (", " for "].iter().filter_map(|start| summary.find(start)).min();
+    let (counts, caveats) = summary.split_at(end.unwrap_or(summary.len()));
+    let (first, others) = counts.split_once(", ").filter(|(_, others)| others.contains(", "))?;
+    let count = |text: &str| text.split_once(' ')?.0.parse::<u32>().ok().map(u64::from);
+    Some(format!("{first}, {} more{caveats}", others.split(", ").map(count).sum::<Option<u64>>()?))
 }
 
 /// Formats an RFC 3339 time as `5 min ago` or `in 3 days`, rounded towards now.
@@ -105,6 +122,19 @@ mod tests {
             ("never", None),
         ] {
             assert_eq!(relative(time, now()).as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn abbreviated_findings_keep_the_worst_severity_and_every_caveat() {
+        for (summary, expected) in [
+            ("1 critical, 2 high, 3 low", Some("1 critical, 5 more")),
+            ("1 high, 2 medium, 3 low (outdated, incomplete)", Some("1 high, 5 more (outdated, incomplete)")),
+            ("1 high, 2 medium, 3 low for amd64, arm64", Some("1 high, 5 more for amd64, arm64")),
+            ("1 high, 2 low", None),
+            ("not scanned, failed, outdated", None),
+        ] {
+            assert_eq!(most_severe(summary).as_deref(), expected);
         }
     }
 

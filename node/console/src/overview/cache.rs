@@ -4,6 +4,7 @@ use maud::{Markup, html};
 use trow_api_admin::endpoints::cache::CheckCache;
 use trow_api_admin::types::cache_check::CacheCheck;
 use trow_api_admin::types::images::InUseTracking;
+use trow_raft_types::clock;
 
 use super::{ROWS, as_of, failed, load};
 use crate::cache::in_use::result_line;
@@ -33,7 +34,7 @@ pub(super) async fn part(visit: &PageRequest) -> Markup {
     };
     super::part(
         "cache",
-        as_of("Pull-through cache"),
+        as_of("Pull-through cache", clock::now()),
         Some((visit.link("cache/", &[]), "Cached images")),
         content,
     )
