@@ -149,6 +149,7 @@ fn format_report(
 
 fn summary(name: &Target, details: &ImageDetails) -> String {
     let image = &details.image;
+    let (pushed_at, by, restored_by) = image.origin();
     let more = image.tag_count.saturating_sub(image.tags.len() as u64);
     let tags = image.tags.iter().map(ToString::to_string).chain((more > 0).then(|| format!("{more} more")));
     let nodes = details.nodes.iter().map(|node| match node.complete {
@@ -171,9 +172,9 @@ fn summary(name: &Target, details: &ImageDetails) -> String {
         ("tags", joined(tags, ", ")),
         (
             if name.repo.is_cached() { "cached" } else { "pushed" },
-            Some(format!("{} by {}", image.pushed_at.as_deref().unwrap_or("-"), image.by)),
+            Some(format!("{} by {by}", pushed_at.unwrap_or("-"))),
         ),
-        ("restored by", image.restored_by.clone()),
+        ("restored by", restored_by.map(str::to_owned)),
         ("last pulled", day(image.last_pulled_at.as_deref()).or_else(|| Some("none recorded".to_owned()))),
         ("vulnerabilities", image.vulnerabilities.as_ref().map(ToString::to_string)),
         ("attached", marks(image)),

@@ -212,6 +212,7 @@ fn format_images(list: &ImageList, is_cached: bool) -> String {
         let platforms: Vec<&str> =
             image.platforms.iter().filter_map(|part| part.platform.as_deref()).collect();
         let tags: Vec<&str> = image.tags.iter().map(|tag| tag.as_str()).collect();
+        let (pushed_at, by, _) = image.origin();
         table.optional_row([
             first_names(&tags, image.tag_count),
             // Other clients can name an untagged image only by its whole digest.
@@ -220,8 +221,11 @@ fn format_images(list: &ImageList, is_cached: bool) -> String {
                 .filter(|_| image.kind == IMAGE)
                 .or_else(|| Some(artifact::label(&image.kind).to_owned())),
             size(image),
-            image.pushed_at.clone(),
-            Some(image.by.clone()),
+            pushed_at.map(str::to_owned),
+            Some(match image.first_push {
+                Some(_) => format!("{by} (restored by {})", image.by),
+                None => by.to_owned(),
+            }),
             day(image.last_pulled_at.as_deref()),
             marks(image),
             image.description.as_deref().map(abbreviate),

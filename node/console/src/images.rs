@@ -182,6 +182,18 @@ fn display_name(image: &ManifestRef) -> String {
     image.tags.first().map_or_else(|| short(&image.digest), ToString::to_string)
 }
 
+/// Describes the signature of an image for which the policy has verified none.
+fn unverified_signature(repo: &RepoName, image: &ImageSummary) -> &'static str {
+    if image.attachments.contains(&AttachmentKind::Signature) {
+        "not verified"
+    } else if repo.is_cached() || image.has_more_attachments {
+        // The cache has a signature only once someone has pulled it.
+        "unknown"
+    } else {
+        "none attached"
+    }
+}
+
 /// Renders the marks of an image's attachments. They are neutral, because anyone who may push can attach anything.
 fn attachment_marks(image: &ImageSummary) -> Markup {
     html! { @for kind in &image.attachments {

@@ -82,13 +82,13 @@ impl Demo {
     /// # Errors
     /// Fails if the cluster rejects a request.
     pub async fn fill(&self) -> Result<()> {
+        // This is the step that the user's own settings can break, so it runs before anything has changed.
+        self.admin.pull(&format!("f/{}/{}", upstream::HOST, upstream::REPOSITORY), upstream::TAG).await?;
         let (shop, ml) = (self.robot("shop").await?, self.robot("ml").await?);
         let signer = Signer::new()?;
         self.set_policies(&signer).await.context("set the policies")?;
 
-        let cached = upstream::image();
-        self.admin.pull(&format!("f/{}/{}", upstream::HOST, upstream::REPOSITORY), upstream::TAG).await?;
-        findings::submit(&self.admin, &cached).await?;
+        findings::submit(&self.admin, &upstream::image()).await?;
 
         ml.push("ml/ranker", &artifacts::model(), &["3"]).await?;
         shop.push("shop/charts/checkout", &artifacts::chart(self.registry), &["1.2.0"]).await?;

@@ -16,6 +16,7 @@ use trow_raft_types::{Digest, RepoName, clock};
 
 use crate::inventory::Inventory;
 use crate::names::may_read;
+use crate::records::{ScanResult, Worker};
 use crate::search::scope::describe;
 use crate::{ScanError, Scans, image, still_listing};
 
@@ -42,8 +43,10 @@ impl Counted {
     /// Blocks.
     pub(crate) fn read(view: &View, inventory: &Inventory) -> Result<Counted, StateError> {
         let (mut counted, nobody) = (Counted::default(), Users::default());
+        let database = Worker::read(view)?.and_then(|worker| worker.state.database);
         for it in &inventory.images {
             let (results, key) = (image::results(view, &it.parts)?, (it.repo.clone(), it.tag.is_some()));
+            let of_image = |image| of_image(image, &results, database);
             if it.is_running() {
                 let (overview, digests) = counted.running.entry(key.clone()).or_default();
                 add(overview, &of_image(describe(it, &results, &it.users, true).0));
@@ -61,8 +64,15 @@ impl Counted {
             may_read(permissions, repo) && (*is_tagged || sees_untagged(permissions, repo))
         };
         let mut total = ScanOverview { counted_at: self.at, ..ScanOverview::default() };
-        if tracking == InUseTracking::Off || permissions.decide_cluster(ClusterPermission::View).is_none() {
-            self.all.iter().filter(|(key, _)| is_visible(key)).for_each(|(_, part)| add(&mut total, part));
+        let may_view = permissions.decide_cluster(ClusterPermission::View).is_some();
+        if tracking == InUseTracking::Off || !may_view {
+            for (key, part) in &self.all {
+                if is_visible(key) {
+                    add(&mut total, part);
+                } else if may_view {
+                    total.hidden += part.images;
+                }
+            }
             return total;
         }
         let (visible, others): (Vec<_>, Vec<_>) = self.running.iter().partition(|(key, _)| is_visible(key));
@@ -86,17 +96,17 @@ impl Counted {
     }
 }
 
-fn of_image(image: AffectedImage) -> ScanOverview {
-    let summary = &image.summary;
+/// Counts one image. `database` is the date of the worker's current database.
+fn of_image(image: AffectedImage, results: &[ScanResult], database: Option<u64>) -> ScanOverview {
+    let (summary, scans) = (&image.summary, || results.iter().flat_map(|it| &it.scan));
+    let has_result = scans().next().is_some();
+    let is_outdated = summary.database < database || scans().any(|it| it.analysis.is_none());
+    let has_doubts = is_outdated || !summary.caveats().is_empty() || !summary.only_for.is_empty();
     ScanOverview {
         images: 1,
         critical: u64::from(summary.counts.critical > 0),
-        unscanned: u64::from(!summary.is_scanned),
-        incomplete: u64::from(
-            summary.is_scanned
-                && !summary.is_sample
-                && !(summary.caveats().is_empty() && summary.only_for.is_empty()),
-        ),
+        unscanned: u64::from(!has_result),
+        incomplete: u64::from(has_result && !summary.is_sample && has_doubts),
         has_samples: summary.is_sample,
         worst: Vec::from_iter((summary.counts.critical > 0).then_some(image)),
         ..ScanOverview::default()

@@ -73,6 +73,9 @@ fn adding_a_tag_is_subject_to_permissions_immutable_tags_and_quotas() {
         ["team/app:new", "public/app:new", "team/full:new"].map(|it| registry.digest_of(it)),
         [None, None, None]
     );
+    registry.image("team/prod", "v1", "d");
+    let left = registry.logged_in("owner").run("tag add team/app:next team/prod:v1").expect(1).err;
+    assert!(left.contains("immutable") && left.contains("`trow delete team/prod@sha256:"), "{left}");
     // Another tag in the same repository takes no space.
     registry.logged_in("owner").run("tag add team/full:old team/full:same").expect(0);
     registry.logged_in("creator").run("tag add team/app:next team/app:new").expect(0);
@@ -85,17 +88,18 @@ fn the_digests_that_ls_prints_name_one_image_and_a_rollback_keeps_its_pusher() {
     let [old, new] = ["a", "b"].map(|layer| registry.image("team/app", "stable", layer));
     registry.image("team/app", "stable", "b");
     let (owner, short) = (registry.logged_in("owner"), |image| digest(image)[..19].to_owned());
-    assert!(owner.json("ls team/app")["images"][0]["restored_by"].is_null());
+    assert!(owner.json("ls team/app")["images"][0]["first_push"].is_null());
     assert_eq!(owner.json(&format!("inspect team/app@{}", short(&old)))["digest"], digest(&old));
 
     owner.run(&format!("tag restore team/app:stable --to {}", short(&old))).expect(0);
     let listed = owner.json("ls team/app");
     let (row, newest) = (&listed["images"][0], &listed["newest"]);
     assert_eq!(
-        json!([row["digest"], row["by"], row["restored_by"]]),
+        json!([row["digest"], row["first_push"]["by"], row["by"]]),
         json!([digest(&old), "admin", "owner"])
     );
     assert_eq!(json!([newest["by"], newest["rolled_back"]]), json!(["owner", true]));
+    assert!(owner.run("ls team/app").expect(0).out.contains("admin (restored by owner)"));
 
     // A prefix without a match must never stand for the whole repository.
     assert!(

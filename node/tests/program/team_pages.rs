@@ -99,6 +99,22 @@ fn the_overview_shows_each_caller_only_the_parts_and_repositories_that_it_may_se
 }
 
 #[test]
+fn the_signature_is_unknown_if_not_all_attachments_were_examined() {
+    let registry = Registry::start();
+    let mut attachment = sbom(&registry, "team/app");
+    attachment["subject"] = registry.image("team/app", "main", "a");
+    let session = Session::of(&registry, "reader");
+    let page = || session.send("GET", "images/team/app:main", "").1;
+    assert!(page().contains(">none attached<"));
+    for n in 0..50 {
+        attachment["annotations"] = json!({ "n": n.to_string() });
+        registry.manifest("team/app", "", MANIFEST, attachment.clone());
+    }
+    assert!(page().contains(">unknown<") && !page().contains("none attached"));
+    assert_eq!(registry.logged_in("reader").json("ls team/app")["images"][0]["has_more_attachments"], true);
+}
+
+#[test]
 fn an_artifact_cannot_show_the_blob_of_another_repository() {
     let registry = Registry::start();
     let mut artifact = sbom(&registry, "hidden/app");

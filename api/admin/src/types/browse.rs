@@ -128,15 +128,21 @@ pub struct ImageSummary {
     pub pushed_at: Option<String>,
     /// The user who set the tag or pushed the image.
     pub by: String,
-    /// The user who undeleted that tag, or rolled it back. `pushed_at` and `by` then describe the first push of the image.
+    /// The user who undeleted that tag. `pushed_at` and `by` then describe the first push of the image.
     #[serde(default)]
     pub restored_by: Option<String>,
+    /// The first push of the image, if `by` moved the tag back to one of its earlier images.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_push: Option<FirstPush>,
     /// Up to 512 bytes of `org.opencontainers.image.description`, from an annotation or a label. Requires pull permission.
     #[serde(default)]
     pub description: Option<String>,
     /// The kinds of its attachments in this repository. None of them has been verified: see `signed_by`.
     #[serde(default)]
     pub attachments: Vec<AttachmentKind>,
+    /// Whether it may have more attachments than the 50 that were examined.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_more_attachments: bool,
     /// The approximate time of the last pull of this digest from any repository (RFC 3339). Pulls are recorded about
     /// once a day, within a minute. Null if none is recorded.
     #[serde(default)]
@@ -145,6 +151,25 @@ pub struct ImageSummary {
     /// pull permission.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vulnerabilities: Option<ScanSummary>,
+}
+
+impl ImageSummary {
+    /// Returns when and by whom the image was pushed, and who then undeleted its tag or rolled it back.
+    pub fn origin(&self) -> (Option<&str>, &str, Option<&str>) {
+        match &self.first_push {
+            Some(first) => (first.at.as_deref(), &first.by, Some(&self.by)),
+            None => (self.pushed_at.as_deref(), &self.by, self.restored_by.as_deref()),
+        }
+    }
+}
+
+/// The first push of an image to its repository.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct FirstPush {
+    /// The time (RFC 3339).
+    pub at: Option<String>,
+    /// The user.
+    pub by: String,
 }
 
 /// The image for one platform.

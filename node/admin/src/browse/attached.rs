@@ -29,15 +29,17 @@ impl Default for KindCache {
 }
 
 impl KindCache {
-    /// Returns the kinds of an image's attachments, for a list. Of its platforms, only the first counts.
+    /// Returns the kinds of an image's attachments, for a list, and whether it may have more. Of its platforms, only
+    /// the first counts.
     pub(super) fn kinds(
         &self,
         manifests: &mut ManifestReader<'_>,
         digest: &Digest,
         image: &Manifest,
-    ) -> Result<Vec<AttachmentKind>, StateError> {
-        let mut all = BTreeSet::new();
-        for (attachment, _) in find(manifests, digest, image, 1)? {
+    ) -> Result<(Vec<AttachmentKind>, bool), StateError> {
+        let (mut all, found) = (BTreeSet::new(), find(manifests, digest, image, 1)?);
+        let has_more = found.len() == ATTACHED_MAX;
+        for (attachment, _) in found {
             if let Some(kinds) = self.0.get(&attachment) {
                 all.extend(kinds);
             } else if let Some(manifest) =
@@ -48,7 +50,7 @@ impl KindCache {
                 self.0.insert(attachment, kinds);
             }
         }
-        Ok(Vec::from_iter(all))
+        Ok((Vec::from_iter(all), has_more))
     }
 }
 
@@ -57,13 +59,15 @@ pub(super) fn kinds(attached: &[ImageAttachment]) -> Vec<AttachmentKind> {
     Vec::from_iter(attached.iter().flat_map(|one| &one.contains).copied().collect::<BTreeSet<_>>())
 }
 
+/// Returns the attachments of an image, and whether it may have more.
 pub(super) fn read(
     manifests: &mut ManifestReader<'_>,
     digest: &Digest,
     image: &Manifest,
-) -> Result<Vec<ImageAttachment>, StateError> {
-    let mut attached: Vec<ImageAttachment> = Vec::new();
-    for (digest, platform) in find(manifests, digest, image, ATTACHED_MAX)? {
+) -> Result<(Vec<ImageAttachment>, bool), StateError> {
+    let found = find(manifests, digest, image, ATTACHED_MAX)?;
+    let (mut attached, has_more) = (Vec::<ImageAttachment>::new(), found.len() == ATTACHED_MAX);
+    for (digest, platform) in found {
         let is_new = attached.iter().all(|other| other.digest != digest);
         let Some(manifest) = manifests.read(&digest)?.filter(|_| is_new) else { continue };
         attached.push(ImageAttachment {
@@ -82,7 +86,7 @@ pub(super) fn read(
             by: manifest.row.by,
         });
     }
-    Ok(attached)
+    Ok((attached, has_more))
 }
 
 /// Returns the attachments of an image and of its first few `platforms`, each with its platform.

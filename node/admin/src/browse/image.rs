@@ -109,8 +109,8 @@ fn read(
         entry.set_tag(row.clone());
     }
     let ListEntry { mut image, parts, description } = entry;
-    let attached = attached::read(&mut manifests, &digest, &manifest)?;
-    image.attachments = attached::kinds(&attached);
+    let (attached, has_more) = attached::read(&mut manifests, &digest, &manifest)?;
+    (image.attachments, image.has_more_attachments) = (attached::kinds(&attached), has_more);
     let tags = view.tags_of(repo, &digest)?;
     image.tag_count = tags.len() as u64;
     image.tags = top_n(tags, TAGS_MAX, &|a, b| natural::compare(a.as_str(), b.as_str())).0;

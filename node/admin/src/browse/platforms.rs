@@ -9,7 +9,7 @@ use quick_cache::sync::Cache;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
-use trow_api_admin::types::browse::{ImageConfig, ImageSummary, PlatformImage};
+use trow_api_admin::types::browse::{FirstPush, ImageConfig, ImageSummary, PlatformImage};
 use trow_raft_state::{StateError, TagRow};
 use trow_raft_types::Digest;
 
@@ -99,7 +99,7 @@ pub(super) fn read_entry(
     let Some(manifest) = manifests.read(&digest)? else { return Ok(None) };
     let attachments = kinds.kinds(manifests, &digest, &manifest)?;
     let mut entry = describe(manifests, digest, manifest)?;
-    entry.image.attachments = attachments;
+    (entry.image.attachments, entry.image.has_more_attachments) = attachments;
     Ok(Some(entry))
 }
 
@@ -141,8 +141,10 @@ fn describe(
         pushed_at: crate::blob::rfc3339(manifest.row.pushed_at),
         by: manifest.row.by.clone(),
         restored_by: None,
+        first_push: None,
         description: None,
         attachments: Vec::new(),
+        has_more_attachments: false,
         last_pulled_at: last_pulls::of_manifests(manifests.view, manifests.repo, digests)?,
     };
     let own = manifest.description();
@@ -153,13 +155,16 @@ fn describe(
 }
 
 impl ListEntry {
-    /// Shows when and by whom the tag was set. For an undeleted or rolled back tag, the image's first push is shown instead.
+    /// Shows when and by whom the tag was set. For an undeleted tag, the image's first push is shown instead.
     pub(super) fn set_tag(&mut self, tag: TagRow) {
         let image = &mut self.image;
-        match is_undeleted(&tag) || is_rolled_back(&tag) {
-            true => image.restored_by = Some(tag.by),
-            false => (image.pushed_at, image.by) = (crate::blob::rfc3339(tag.at), tag.by),
+        if is_undeleted(&tag) {
+            image.restored_by = Some(tag.by);
+            return;
         }
+        image.first_push =
+            is_rolled_back(&tag).then(|| FirstPush { at: image.pushed_at.clone(), by: image.by.clone() });
+        (image.pushed_at, image.by) = (crate::blob::rfc3339(tag.at), tag.by);
     }
 }
 

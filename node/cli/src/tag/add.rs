@@ -75,9 +75,18 @@ impl Add {
                 registry.check_push(&target.repo).await?;
             }
             let previous = previous?;
+            let by_digest = Reference::Digest(digest);
+            let is_new = registry.resolve(&target.repo, &by_digest).await?.is_none();
             let attachments = if source.repo == target.repo { 0 } else { promotion.copy(digest).await? };
             if previous != Some(digest) {
-                promotion.push(&manifest, bytes, Some((tag, previous))).await?;
+                let pushed = promotion.push(&manifest, bytes, Some((tag, previous))).await;
+                if is_new && matches!(pushed, Err(Failure::Failed(_) | Failure::Denied(_))) {
+                    let copy = Target::of(&target.repo, by_digest);
+                    note(&format_args!(
+                        "the image was copied without a tag: remove it with `trow delete {copy}`"
+                    ));
+                }
+                pushed?;
             }
             Ok(Tagged { target: target.clone(), digest, previous, attachments })
         })?;

@@ -131,8 +131,9 @@ fn summary(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Mark
             ". "
         }
         @if let Some(subject) = &detail.subject { "Attached to " (name.other(visit, subject)) ". " }
-        @if name.repo.is_cached() { "Cached at " } @else { "Pushed at " } (pushed(image.pushed_at.as_deref(), &image.by))
-        @if let Some(by) = &image.restored_by { ", and restored by " bdi { (by) } }
+        @let (at, by, restored_by) = image.origin();
+        @if name.repo.is_cached() { "Cached at " } @else { "Pushed at " } (pushed(at, by))
+        @if let Some(by) = restored_by { ", and restored by " bdi { (by) } }
         ". Last pulled: " (last_pull(image.last_pulled_at.as_deref())) "."
     }
 }

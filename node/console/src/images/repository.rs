@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use trow_api_admin::artifact::AttachmentKind;
 use trow_api_admin::endpoints::browse::{ListImages, ListRepositories, sees_untagged};
 use trow_api_admin::types::browse::{ImageList, ImageSummary, PlatformImage};
 use trow_api_admin::types::target::Target;
@@ -181,9 +180,10 @@ fn row(
     let (link, immutable) =
         (|reference| name(reference).link(visit, &[]), visit.permissions().rules().immutable_tags(repo));
     let by_digest = link(Reference::Digest(image.digest));
+    let (at, by, restored_by) = image.origin();
     let when = html! {
-        (pushed(image.pushed_at.as_deref(), &image.by))
-        @if let Some(by) = &image.restored_by { span.sub { "restored by " bdi { (by) } } }
+        (pushed(at, by))
+        @if let Some(by) = restored_by { span.sub { "restored by " bdi { (by) } } }
     };
     let more = image.tag_count.saturating_sub(TAGS_MAX as u64);
     let vulnerabilities = image.vulnerabilities.as_ref().map(severity::brief).unwrap_or_default();
@@ -220,8 +220,7 @@ fn row(
                 td.wide-only {
                     @match &image.signed_by {
                         Some(keys) => { (markup::state(State::Up, markup::list(keys))) }
-                        None if image.attachments.contains(&AttachmentKind::Signature) => { span.soft.whole { "not verified" } }
-                        None => { span.soft.whole { "none attached" } }
+                        None => { span.soft.whole { (super::unverified_signature(repo, image)) } }
                     }
                 }
             }

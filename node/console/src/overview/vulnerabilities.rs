@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 use trow_api_admin::types::scan::search::ScanOverview;
+use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::clock;
 
 use super::{Loaded, failed};
@@ -26,10 +27,11 @@ pub(super) fn part(visit: &PageRequest, loaded: &Loaded<ScanOverview>) -> Markup
 
 fn content(visit: &PageRequest, it: &ScanOverview) -> Markup {
     let (one, many) = if it.only_running { ("running image", "running images") } else { ("image", "images") };
+    let scanned = it.images.saturating_sub(it.unscanned);
     html! {
         p.figure {
-            b { (number(it.critical)) } " of " (counted(it.images.saturating_sub(it.unscanned), &format!("scanned {one}"), &format!("scanned {many}")))
-            @if it.critical == 1 { " has" } @else { " have" } " critical findings"
+            b { (number(it.critical)) } " of " (counted(scanned, &format!("scanned {one}"), &format!("scanned {many}")))
+            @if it.critical == 1 || scanned == 1 { " has" } @else { " have" } " critical findings"
             @if clock::now().saturating_sub(it.counted_at) > OLD { ", counted at " (markup::time(it.counted_at)) }
         }
         @if !it.worst.is_empty() {
@@ -42,6 +44,9 @@ fn content(visit: &PageRequest, it: &ScanOverview) -> Markup {
             } } } }
         }
         @for doubt in doubts(it) { (markup::remark(State::Warn, &doubt)) }
+        @if !visit.may_cluster(ClusterPermission::View) {
+            p.soft { "This covers the tagged images that you can pull, and the untagged ones that you can list." }
+        }
     }
 }
 
@@ -53,12 +58,7 @@ fn doubts(it: &ScanOverview) -> Vec<String> {
     let all = [
         about(it.unscanned, "more image is", "more images are", "not scanned"),
         about(it.incomplete, "image has", "images have", "an incomplete or outdated result"),
-        about(
-            it.hidden,
-            "running image is",
-            "running images are",
-            "omitted, because you may not pull from there",
-        ),
+        about(it.hidden, "image is", "images are", "omitted, because you lack pull permission"),
         it.may_lack_running.then(|| "The list of running images may be incomplete or outdated".to_owned()),
     ];
     all.into_iter().flatten().collect()

@@ -231,3 +231,21 @@ async fn the_overview_counts_what_a_search_finds_for_the_same_caller() {
     }
     assert!(node.scans.overview(&permissions("root"), InUseTracking::Stale).await.unwrap().may_lack_running);
 }
+
+#[tokio::test]
+async fn the_overview_tells_only_a_viewer_how_many_images_it_omits() {
+    let node = populated().await;
+    let overview = async |user| node.scans.overview(&permissions(user), InUseTracking::Off).await.unwrap();
+    let (all, viewed) = (overview("root").await, overview("viewer").await);
+    assert!(viewed.hidden > 0 && viewed.images + viewed.hidden == all.images, "{viewed:?}");
+    assert_eq!([all.hidden, overview("alice").await.hidden], [0, 0]);
+}
+
+#[tokio::test]
+async fn the_overview_doubts_a_result_that_predates_the_current_database() {
+    let node = Node::start().await;
+    node.scanned(node.put("a/app:old", &image("a")).await, &[]).await;
+    node.queue_for("1", node.database + 1).await;
+    let overview = node.scans.overview(&permissions("root"), InUseTracking::Off).await.unwrap();
+    assert_eq!((overview.critical, overview.unscanned, overview.incomplete), (0, 0, 1));
+}

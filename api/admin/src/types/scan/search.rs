@@ -79,9 +79,9 @@ pub struct ScanOverview {
     pub critical: u64,
     /// The number of images that lack a result, or that run but are not in this registry.
     pub unscanned: u64,
-    /// The number of other images whose results have gaps, are old, or omit a platform.
+    /// The number of other images whose results have gaps, predate the current database or scanner, or omit a platform.
     pub incomplete: u64,
-    /// With `only_running`, the number of further images that the caller may not see.
+    /// The number of further images that the caller may not see. Always zero without `view`.
     pub hidden: u64,
     /// With `only_running`, whether the list of running images may be incomplete or outdated.
     pub may_lack_running: bool,

@@ -30,7 +30,7 @@ pub(super) async fn section(visit: &PageRequest, name: &ImageName, detail: &Imag
             scanned(visit, name.with(Reference::Digest(detail.image.digest)), summary, name).await
         }
         (None, None) => {
-            html! { p.soft.first { "This repository has no SBOM for the image, and no scan result is available." } }
+            html! { p.soft.first { "This repository has no SBOM for the image, and no complete scan result is available." } }
         }
     };
     html! {

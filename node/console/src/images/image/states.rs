@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
-use trow_api_admin::artifact::AttachmentKind;
 use trow_api_admin::client::Call;
 use trow_api_admin::endpoints::policy::ExplainImages;
 use trow_api_admin::types::browse::{IMAGE, ImageDetails};
@@ -11,7 +10,7 @@ use trow_api_admin::types::policy::ExplainRequest;
 use trow_raft_types::Reference;
 
 use crate::PageRequest;
-use crate::images::{ImageName, attachment_marks};
+use crate::images::{ImageName, attachment_marks, unverified_signature};
 use crate::markup::{self, State, counted, state};
 use crate::policy::check::outcome;
 use crate::vulnerabilities::severity;
@@ -33,8 +32,7 @@ pub(super) fn all(
                 dd {
                     @match &image.signed_by {
                         Some(keys) => (state(State::Up, format!("signed by {}", markup::list(keys)))),
-                        None if image.attachments.contains(&AttachmentKind::Signature) => "attached, but not verified",
-                        None => span.soft { "none attached" },
+                        None => span.soft { (unverified_signature(&name.repo, image)) },
                     }
                     @if !image.attachments.is_empty() {
                         a.marks href=(name.link(visit, &[("tab", "details")])) { (attachment_marks(image)) }
