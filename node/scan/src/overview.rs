@@ -22,10 +22,10 @@ use crate::{ScanError, Scans, image, still_listing};
 
 /// The number of images that are listed.
 const WORST: usize = 5;
-/// A count younger than this many milliseconds is returned if a new one is not ready almost immediately.
-const RECENT: u64 = 60_000;
-/// How long a request waits for a new count, with and without a recent one.
-const WAIT: (Duration, Duration) = (Duration::from_millis(30), Duration::from_secs(2));
+/// Above this number of images, a request gets the previous count with its time, while a new one is computed.
+const AWAITED_MAX: usize = 1000;
+/// How long a request waits for a new count otherwise.
+const WAIT: Duration = Duration::from_secs(2);
 
 /// The counts of all repositories.
 #[derive(Default)]
@@ -36,6 +36,7 @@ pub(crate) struct Counted {
     /// The repositories of the running images that this registry does not have, where they are known.
     missing: Vec<Option<RepoName>>,
     knows_all_running: bool,
+    is_large: bool,
     at: u64,
 }
 
@@ -56,6 +57,7 @@ impl Counted {
         }
         let missing = inventory.missing.values().filter(|used| !used.users.running.is_empty());
         let missing = missing.map(|used| used.repo.clone()).collect();
+        counted.is_large = inventory.images.len() > AWAITED_MAX;
         Ok(Counted { missing, knows_all_running: inventory.knows_all_running, at: clock::now(), ..counted })
     }
 
@@ -137,8 +139,8 @@ impl Scans {
     ) -> Result<ScanOverview, ScanError> {
         self.check_enabled()?;
         let (stale, metadata) = (self.is_stale().await, &self.parts.metadata);
-        let is_recent = self.counted.last().is_some_and(|last| clock::now().abs_diff(last.at) < RECENT);
-        let counted = self.counted.get(metadata, if is_recent { WAIT.0 } else { WAIT.1 }).await;
+        let is_large = self.counted.last().is_some_and(|last| last.is_large);
+        let counted = self.counted.get(metadata, if is_large { Duration::ZERO } else { WAIT }).await;
         Ok(ScanOverview { stale, ..counted.ok_or_else(still_listing)?.visible_to(permissions, tracking) })
     }
 }

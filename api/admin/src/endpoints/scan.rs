@@ -110,7 +110,7 @@ endpoint!(SearchVulnerabilities: GET "scan/search", Access::Authenticated, Empty
 /// Counts the images with critical findings, and lists the worst five.
 ///
 /// Covers the running images if they are tracked and the caller has `view`, and otherwise all images. Either are limited
-/// to the repositories that the caller may pull from. Unlike a search, it returns a recent count without waiting.
+/// to the repositories that the caller may pull from. Above 1,000 images, it returns the previous count and starts a new one.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct GetScanOverview {}
 endpoint!(GetScanOverview: GET "scan/overview", Access::Authenticated, Empty => Json<ScanOverview>);
