@@ -147,3 +147,33 @@ async fn the_colour_of_the_overview_follows_the_health_and_the_search_box_fits()
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn open_pages_update_a_part_that_has_the_focus_and_their_slow_parts_once_a_minute() {
+    scenario("console-demo-live", SCENARIO_LIMIT, async {
+        let Some(visit) = Visit::start().await? else { return Ok(()) };
+        let browser = &visit.browser;
+        for (page, link, fast, slow) in [
+            ("", "#critical a", ("#critical .figure", "3 of 8"), ("#denials .figure", "2 workloads")),
+            (
+                "images/shop/checkout:stable",
+                "#admission a",
+                ("#counts dd", "1 high"),
+                ("#admission .state", "Allowed"),
+            ),
+        ] {
+            visit.open(page).await?;
+            let outdate = |css| format!("document.querySelector('{css}').textContent = 'outdated'");
+            let script =
+                format!("document.querySelector('{link}').focus(); {}; {}", outdate(fast.0), outdate(slow.0));
+            browser.run(&script).await?;
+            browser.wait_for(fast.0, fast.1, STEP).await?;
+            browser.run("const now = Date.now; Date.now = () => now() + 61000").await?;
+            browser.wait_for(slow.0, slow.1, STEP).await?;
+            ensure!(browser.run(&format!("return document.activeElement.matches('{link}')")).await? == true);
+        }
+        visit.cluster.done();
+        Ok(())
+    })
+    .await;
+}

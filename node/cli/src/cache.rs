@@ -157,7 +157,7 @@ fn format_list(all: &CachedImageList) -> String {
     let mut table =
         Table::new(["REPOSITORY", "TAG", "DIGEST", "SIZE", "CACHED", "NODES", "PINNED", "IDLE", "RECORDED"])
             .times(&["RECORDED"])
-            .droppable(&["RECORDED", "NODES", "DIGEST", "SIZE", "IDLE"]);
+            .droppable(&["RECORDED", "NODES", "SIZE", "IDLE"]);
     for image in &with_platforms(&all.images) {
         let size = |bytes| if image.blobs == 0 { "-".to_owned() } else { human_bytes(bytes) };
         table.row([

@@ -70,7 +70,7 @@ fn report(done: &ApprovalResponse, common: &Common) -> Result<(), Failure> {
 
 fn format_list(list: &CooldownList) -> String {
     let mut images = Table::new(["REPOSITORY", "TAG", "AGE", "MINIMUM", "REMAINING", "PULLS", "DIGEST"])
-        .droppable(&["PULLS", "MINIMUM", "DIGEST"]);
+        .droppable(&["PULLS", "MINIMUM"]);
     for image in &list.images {
         images.row([
             image.repository.clone(),

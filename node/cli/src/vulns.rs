@@ -83,7 +83,6 @@ impl Vulns {
             let omitted = total.saturating_sub(listed as u64);
             let mut lines =
                 vec![if total == 0 { "No searched image matches.".to_owned() } else { table.unless_empty() }];
-            lines.extend(fixable.then(|| "Findings without a fix are omitted.".to_owned()));
             lines.extend((omitted > 0).then(|| format!("{omitted} more: raise --limit to list them.")));
             lines.extend(found.coverage.sentences(running).iter().map(|it| escape(it).into_owned()));
             lines.join("\n")
@@ -102,7 +101,7 @@ fn by_vulnerability(all: &[Vulnerability]) -> Table {
             Some(it.severity.to_string()),
             Some(it.images.to_string()),
             it.workload_count(),
-            Some(it.fix()),
+            Some(it.fix().to_owned()),
             Some(Vec::from_iter(it.packages.iter().map(String::as_str)).join(", ")),
             Some(it.title.clone()).filter(|title| !title.is_empty()),
         ]);

@@ -191,7 +191,9 @@ fn record(rows: &mut [Row], event: WarmEvent) {
 }
 
 fn table(rows: &[Row]) -> Table {
-    let mut table = Table::new(["IMAGE", "BLOBS", "SIZE", "DIGEST"]).droppable(&["DIGEST", "BLOBS"]);
+    // The last column also has the failures.
+    let mut table =
+        Table::new(["IMAGE", "BLOBS", "SIZE", "DIGEST"]).digests(&["DIGEST"]).droppable(&["BLOBS"]);
     for row in rows {
         let failed = row.error.as_ref().map(|error| format!("FAILED: {error}"));
         let stale = row.stale.as_ref().map(|why| format!(" (stale: {why})")).unwrap_or_default();
@@ -205,4 +207,19 @@ fn table(rows: &[Row]) -> Table {
         ]);
     }
     table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_narrow_terminal_shows_why_an_image_failed_or_is_stale() {
+        let rows = [
+            Row { error: Some("not found".to_owned()), ..Row::default() },
+            Row { stale: Some("returned 503".to_owned()), ..Row::default() },
+        ];
+        let text = table(&rows).fitted(10, std::time::SystemTime::now());
+        assert!(text.contains("FAILED: not found") && text.contains("(stale: returned 503)"), "{text}");
+    }
 }

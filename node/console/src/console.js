@@ -19,7 +19,8 @@
 
   function prepare(page) {
     for (const time of all('time[datetime]', page)) {
-      time.textContent = local(new Date(time.dateTime), 'seconds' in time.dataset);
+      const words = local(new Date(time.dateTime), 'seconds' in time.dataset);
+      if (time.textContent !== words) time.textContent = words;
       time.title = time.dateTime;
     }
     for (const button of all('.copy button', page)) button.hidden = false;
@@ -64,7 +65,7 @@
 
   // ---- live figures ----
 
-  let answeredAt = new Date(), touchedAt = Date.now(), failures = 0, strangers = 0, timer, isAsking = false;
+  let answeredAt = new Date(), touchedAt = Date.now(), wholeAt = Date.now(), failures = 0, strangers = 0, timer, isAsking = false;
 
   function say(...parts) {
     const said = document.getElementById('said');
@@ -73,28 +74,45 @@
     if (notice.textContent !== said.textContent) text(said, ...(parts.length ? [notice] : []));
   }
 
-  function update(page) {
-    prepare(page);
+  // Moves the focus to the same link or button of the new part, if it still has that.
+  function replace(part, next) {
+    const focused = part.contains(document.activeElement) && document.activeElement;
+    part.replaceWith(next);
+    if (!focused) return;
+    const places = all('a[href], button, summary', next);
+    const isSame = it => it.getAttribute('href') === focused.getAttribute('href') && it.textContent === focused.textContent;
+    (places.find(isSame) ?? places[0])?.focus({ preventScroll: true });
+  }
+
+  // Only a whole page has the parts that are slow to render.
+  function update(page, isWhole) {
+    // After midnight, the times that stay need their dates.
+    [document, page].forEach(prepare);
     document.title = page.title;
     const selection = getSelection();
+    let isPaused = false;
     for (const part of all('[data-live][id]')) {
       const next = page.getElementById(part.id);
-      const isHeld = part.contains(document.activeElement) || (!selection.isCollapsed && selection.containsNode(part, true));
-      if (next && !isHeld && !part.isEqualNode(next)) part.replaceWith(next);
+      const isEdited = part.contains(document.activeElement) && document.activeElement.matches('input, select, textarea');
+      if (!next && isWhole && part.dataset.live === 'slow') part.remove();
+      if (!next || part.isEqualNode(next)) continue;
+      if (isEdited || (!selection.isCollapsed && selection.containsNode(part, true))) isPaused = true;
+      else replace(part, next);
     }
+    say(...(isPaused ? ['Part of this page is not updated while you select text or edit a field there.'] : []));
     // After a new login in another tab.
     const key = page.querySelector('[name=form_key]');
     if (key) for (const field of all('[name=form_key]')) field.value = key.value;
     const [shown, next] = [document, page].map(either => either.getElementById('newer'));
     if (shown && next && ['mark', 'newest'].some(it => next.dataset[it] !== shown.dataset[it]) && !shown.contains(document.activeElement)) {
       const { mark, one, many } = shown.dataset, more = next.dataset.mark - mark;
-      const words = one && more > 0 ? `${more} newer ${more === 1 ? one : many}` : 'This list has changed: refresh';
+      const words = one && more > 0 ? `${more} newer ${more === 1 ? one : many}` : 'This page has changed: refresh';
       text(shown, link(words, location.pathname + location.search));
       shown.hidden = false;
     }
   }
 
-  function answered(page) {
+  function answered(page, isWhole) {
     const now = page.getElementById('facts');
     const asItWas = `Last updated at ${local(answeredAt, true)}. `;
     // During an upgrade nodes of two versions answer in turn, and their parts must not be mixed.
@@ -107,8 +125,7 @@
     if (strangers >= 3) return hasTyped ? say('Trow was upgraded. ', asItWas, link('Reload', '')) : location.reload();
     if (strangers > 0) return;
     if (page.getElementById('answered')) answeredAt = new Date();
-    say();
-    update(page);
+    update(page, isWhole);
   }
 
   async function unanswered() {
@@ -130,11 +147,13 @@
     isAsking = true;
     // A node that has stopped answers nothing at all, so the second try waits less.
     const signal = AbortSignal.timeout(failures === 1 ? 4000 : 8000);
-    const html = await fetch(location, { headers: { 'Trow-Poll': '1' }, signal }).then(reply => reply.text()).catch(() => '');
+    const isWhole = failures === 0 && Date.now() - wholeAt > 60000;
+    if (isWhole) wholeAt = Date.now();
+    const html = await fetch(location, { headers: { 'Trow-Poll': isWhole ? 'whole' : '1' }, signal }).then(reply => reply.text()).catch(() => '');
     // A proxy's error page is not read: its styles are against our policy.
     const page = html.includes('name="trow"') && new DOMParser().parseFromString(html, 'text/html');
     failures = page ? 0 : failures + 1;
-    if (page) answered(page);
+    if (page) answered(page, isWhole);
     else if (failures >= 2) await unanswered();
     isAsking = false;
     timer = setTimeout(poll, failures === 1 ? 1000 : Date.now() - touchedAt > 600000 ? 30000 : 5000);

@@ -36,11 +36,18 @@ type Loaded<T> = Result<T, String>;
 
 pub(crate) async fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
     let has_scans = visit.console().node.has_scans && visit.permissions().is_authenticated();
-    let (status, repos, quotas, scans) = tokio::join!(
+    let (status, repos, quotas, scans, slow) = tokio::join!(
         load_if(visit.may_cluster(ClusterPermission::View), visit, cluster::STATUS),
         load(visit, ListRepositories { n: Some(ROWS), ..ListRepositories::default() }),
         load(visit, ListQuotas { repo: None }),
         load_if(has_scans, visit, GetScanOverview {}),
+        async {
+            if visit.is_whole_poll() {
+                slow_parts(visit.clone()).await
+            } else {
+                html! {}
+            }
+        },
     );
     let known = status.as_ref().and_then(|status| status.as_ref().ok());
     let main = html! {
@@ -48,6 +55,7 @@ pub(crate) async fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
         (pushes::part(visit, &repos))
         @if let Some(scans) = &scans { (vulnerabilities::part(visit, scans)) }
         (storage::part(visit, &repos, &quotas, known))
+        (slow)
     };
     let title =
         known.and_then(|it| it.verdict.as_ref()).map_or(TITLE.to_owned(), |it| cluster::title(it, TITLE));
@@ -98,7 +106,7 @@ fn health(visit: &PageRequest, status: Option<&Loaded<ClusterStatus>>) -> Markup
     }
 }
 
-/// Renders the parts that query other nodes. They are not refreshed, so each has its time.
+/// Renders the parts that query other nodes. They are refreshed only once a minute, so each has its time.
 async fn slow_parts(visit: PageRequest) -> Markup {
     let (denials, cache) = tokio::join!(denials::part(&visit), cache::part(&visit));
     html! { (denials) (cache) }

@@ -88,6 +88,11 @@ impl PageRequest {
         self.head().headers.contains_key("trow-poll")
     }
 
+    /// Returns whether this is the poll, once a minute, that also refreshes the parts that are slow to render.
+    pub(crate) fn is_whole_poll(&self) -> bool {
+        self.head().headers.get("trow-poll").is_some_and(|value| value == "whole")
+    }
+
     /// Returns the decoded path under `/ui/`.
     pub(crate) fn path(&self) -> &str {
         &self.0.0.path

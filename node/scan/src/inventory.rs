@@ -46,6 +46,8 @@ pub(crate) struct Image {
     /// The platforms that running workloads use, if it has further ones.
     pub(crate) used_platforms: Option<Vec<Platform>>,
     pub(crate) users: Users,
+    /// Whether its workloads name this repository, and not another one with the same manifest.
+    pub(crate) is_named: bool,
     /// Whether its repository matches `scan.repos`.
     pub(crate) is_selected: bool,
     pub(crate) is_watched: bool,
@@ -266,6 +268,8 @@ impl Reader<'_> {
         let used = others.iter().filter(|(child, _)| runs(child)).map(|(_, platform)| platform.clone());
         let used_platforms = Some(Vec::from_iter(used)).filter(|used| used.len() < others.len());
         let is_selected = self.is_selected(repo);
+        let mut uses = manifests.iter().filter_map(|it| self.in_use.present.get(it));
+        let is_named = uses.any(|used| used.repo.as_ref() == Some(&name));
         self.listed.extend(manifests.into_iter().map(|manifest| (repo.clone(), manifest)));
         self.images.push(Image {
             repo: repo.clone(),
@@ -277,6 +281,7 @@ impl Reader<'_> {
             is_selected,
             is_watched: is_selected && (!users.is_empty() || is_recent && was_pulled),
             users,
+            is_named,
             order: row.index,
         });
         Ok(())

@@ -1,9 +1,10 @@
 //! Counts the images with critical findings.
 //!
-//! All callers share one count per repository, so a request takes time only in proportion to the repositories.
+//! All callers share one count per repository, so a request takes time only in proportion to the repositories,
+//! or to the running images.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use trow_api_admin::endpoints::browse::sees_untagged;
@@ -32,7 +33,8 @@ const WAIT: Duration = Duration::from_secs(2);
 pub(crate) struct Counted {
     /// By repository, and by whether the images have a tag.
     all: BTreeMap<(RepoName, bool), ScanOverview>,
-    running: BTreeMap<(RepoName, bool), (ScanOverview, Vec<Digest>)>,
+    /// Each running image in each repository. Those with a result come first, and then the ones that workloads name.
+    running: VecDeque<((RepoName, bool), Digest, ScanOverview)>,
     /// The repositories of the running images that this registry does not have, where they are known.
     missing: Vec<Option<RepoName>>,
     knows_all_running: bool,
@@ -49,14 +51,14 @@ impl Counted {
             let (results, key) = (image::results(view, &it.parts)?, (it.repo.clone(), it.tag.is_some()));
             let of_image = |image| of_image(image, &results, database);
             if it.is_running() {
-                let (overview, digests) = counted.running.entry(key.clone()).or_default();
-                add(overview, &of_image(describe(it, &results, &it.users, true).0));
-                digests.push(it.digest);
+                let entry = (key.clone(), it.digest, of_image(describe(it, &results, &it.users, true).0));
+                if it.is_named { counted.running.push_front(entry) } else { counted.running.push_back(entry) }
             }
             add(counted.all.entry(key).or_default(), &of_image(describe(it, &results, &nobody, false).0));
         }
         let missing = inventory.missing.values().filter(|used| !used.users.running.is_empty());
         let missing = missing.map(|used| used.repo.clone()).collect();
+        counted.running.make_contiguous().sort_by_key(|(_, _, part)| part.unscanned);
         counted.is_large = inventory.images.len() > AWAITED_MAX;
         Ok(Counted { missing, knows_all_running: inventory.knows_all_running, at: clock::now(), ..counted })
     }
@@ -77,11 +79,11 @@ impl Counted {
             }
             return total;
         }
-        let (visible, others): (Vec<_>, Vec<_>) = self.running.iter().partition(|(key, _)| is_visible(key));
-        let mut hidden: HashSet<&Digest> = others.into_iter().flat_map(|(_, (_, digests))| digests).collect();
-        for (_, (part, digests)) in visible {
-            add(&mut total, part);
-            digests.iter().for_each(|digest| _ = hidden.remove(digest));
+        let mut hidden: HashSet<&Digest> = self.running.iter().map(|(_, digest, _)| digest).collect();
+        for (key, digest, part) in &self.running {
+            if is_visible(key) && hidden.remove(digest) {
+                add(&mut total, part);
+            }
         }
         let is_hidden =
             |repo: &&Option<RepoName>| repo.as_ref().is_some_and(|repo| !may_read(permissions, repo));

@@ -96,6 +96,7 @@ impl Scans {
         }
         findings.retain(|it| !query.fixable || it.fixed_in.is_some());
         let total = findings.len() as u64;
+        let fixable = findings.iter().filter(|it| it.fixed_in.is_some()).count() as u64;
         let findings = sorted(findings, query.order.unwrap_or_default()).into_iter();
         let findings = findings.skip(query.after.unwrap_or(0)).take(query.n.unwrap_or(usize::MAX)).collect();
         let (summary, worker_problem) = (summarize(&results), worker_problem(worker.as_ref()));
@@ -106,6 +107,7 @@ impl Scans {
             platforms,
             findings,
             total,
+            fixable,
             worker_problem,
             stale,
         })

@@ -74,7 +74,8 @@ impl Scans {
         let (candidates, coverage) =
             self.read(move |view, _| candidates(view, &inventory, &permissions, query.running)).await?;
         let (id, package) = (filter.id.clone(), filter.package.clone());
-        let coverage = Coverage { id, package, is_limited, running, stale, ..coverage };
+        let coverage =
+            Coverage { id, package, only_fixable: query.fixable, is_limited, running, stale, ..coverage };
 
         let (this, (sender, receiver)) = (self.clone(), mpsc::channel(16));
         let (limit, tally) = (query.n.unwrap_or(usize::MAX), query.by_id.then(Tally::default));
@@ -106,7 +107,7 @@ impl Scans {
             let is_match = is_match && !is_aside;
             coverage.matches += u64::from(is_match);
             match &mut tally {
-                Some(tally) if is_match => tally.add(&image, findings),
+                Some(tally) if is_match => tally.add(&image, findings, &filter),
                 None if is_match && filter.is_empty() => {
                     coverage.totals += filter.counts(&image.summary);
                     coverage.fixable += image.summary.fixable;
@@ -146,9 +147,7 @@ impl Scans {
         if filter.is_empty() {
             for report in candidate.reports.iter().filter(|_| by_id) {
                 match self.report(report).await {
-                    Ok(report) => {
-                        candidate.findings.extend(report.findings.into_iter().filter(|it| filter.keeps(it)))
-                    }
+                    Ok(report) => candidate.findings.extend(report.findings),
                     Err(_) => image.summary.is_scanned = false,
                 }
             }

@@ -48,6 +48,18 @@ fn a_promoted_index_arrives_with_its_platforms_and_attachments_and_no_signature_
 }
 
 #[test]
+fn concurrent_promotions_of_one_image_all_succeed() {
+    let registry = Registry::start();
+    let (image, pusher) = (registry.image("team/staging", "rc", "a"), registry.logged_in("pusher"));
+    std::thread::scope(|threads| {
+        for _ in 0..4 {
+            threads.spawn(|| pusher.run("tag add team/staging:rc team/prod:v1").expect(0));
+        }
+    });
+    assert_eq!(registry.digest_of("team/prod:v1").as_deref(), Some(digest(&image)));
+}
+
+#[test]
 fn adding_a_tag_is_subject_to_permissions_immutable_tags_and_quotas() {
     let registry = Registry::start();
     for (tag, layer) in [("v1", "a"), ("stable", "a"), ("next", "b")] {
@@ -75,7 +87,7 @@ fn adding_a_tag_is_subject_to_permissions_immutable_tags_and_quotas() {
     );
     registry.image("team/prod", "v1", "d");
     let left = registry.logged_in("owner").run("tag add team/app:next team/prod:v1").expect(1).err;
-    assert!(left.contains("immutable") && left.contains("`trow delete team/prod@sha256:"), "{left}");
+    assert!(left.contains("immutable") && left.contains("was copied to team/prod"), "{left}");
     // Another tag in the same repository takes no space.
     registry.logged_in("owner").run("tag add team/full:old team/full:same").expect(0);
     registry.logged_in("creator").run("tag add team/app:next team/app:new").expect(0);

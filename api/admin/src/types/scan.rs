@@ -98,6 +98,9 @@ pub struct ImageScan {
     pub findings: Vec<Finding>,
     /// The number of findings, including those that `n` and `after` omit. 0 if `n` is 0.
     pub total: u64,
+    /// The number of those findings that have a fix.
+    #[serde(default)]
+    pub fixable: u64,
     /// Why no new result can be expected, if the worker is missing or has no database.
     pub worker_problem: Option<String>,
     /// Whether the response may be outdated because no quorum confirmed it.

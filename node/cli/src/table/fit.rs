@@ -33,7 +33,7 @@ pub(super) fn terminal_width() -> Option<usize> {
 
 impl Table {
     /// Formats the table for a terminal. No cell is cut, so the essential columns may still exceed `width`.
-    pub(super) fn fitted(mut self, width: usize, now: SystemTime) -> String {
+    pub(crate) fn fitted(mut self, width: usize, now: SystemTime) -> String {
         let Columns { times, digests, droppable } = self.columns;
         self.rewrite(times, |cell| each_word(cell, |word| relative(word, now)));
         let is_too_wide =

@@ -75,18 +75,16 @@ impl Add {
                 registry.check_push(&target.repo).await?;
             }
             let previous = previous?;
-            let by_digest = Reference::Digest(digest);
-            let is_new = registry.resolve(&target.repo, &by_digest).await?.is_none();
             let attachments = if source.repo == target.repo { 0 } else { promotion.copy(digest).await? };
-            if previous != Some(digest) {
-                let pushed = promotion.push(&manifest, bytes, Some((tag, previous))).await;
-                if is_new && matches!(pushed, Err(Failure::Failed(_) | Failure::Denied(_))) {
-                    let copy = Target::of(&target.repo, by_digest);
-                    note(&format_args!(
-                        "the image was copied without a tag: remove it with `trow delete {copy}`"
-                    ));
+            if previous != Some(digest)
+                && let Err(failure) = promotion.push(&manifest, bytes, Some((tag, previous))).await
+                // Another client may have made the same change in the meantime.
+                && registry.resolve(&target.repo, &Reference::Tag(tag.clone())).await.ok() != Some(Some(digest))
+            {
+                if source.repo != target.repo {
+                    note(&format_args!("the image was copied to {}, where it may have no tag", target.repo));
                 }
-                pushed?;
+                return Err(failure);
             }
             Ok(Tagged { target: target.clone(), digest, previous, attachments })
         })?;

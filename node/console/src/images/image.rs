@@ -63,6 +63,7 @@ pub(super) async fn page(visit: &PageRequest, name: &ImageName) -> Result<Page, 
 fn heading(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Markup {
     let config = parts::chosen(visit, detail).and_then(|one| one.inside.as_ref()?.config.as_ref());
     let immutable = visit.permissions().rules().immutable_tags(&name.repo);
+    let findings = detail.image.vulnerabilities.as_ref().map(ToString::to_string).unwrap_or_default();
     let is_immutable = matches!(&name.reference, Reference::Tag(tag) if immutable.contains(tag));
     html! {
         (breadcrumbs(visit, Some(&name.repo)))
@@ -70,7 +71,7 @@ fn heading(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Mark
         @if let Some(description) = &detail.image.description { p.wrap #description { bdi { (description) } } }
         p.lede { (summary(visit, name, detail)) }
         (config::source(&detail.annotations, config))
-        (markup::update_notice(&detail.image.digest.hex()))
+        (markup::update_notice(&format!("{} {findings}", detail.image.digest.hex())))
     }
 }
 

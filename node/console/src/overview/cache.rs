@@ -25,6 +25,7 @@ pub(super) async fn part(visit: &PageRequest) -> Markup {
         Ok(check) => html! {
             (result_line(&check))
             @if !check.images.is_empty() {
+                @if check.has_unreachable_nodes { p.soft { "Unreachable Trow nodes may have the missing blobs." } }
                 table { tbody { @for image in check.images.iter().take(ROWS) { tr {
                     th.wrap scope="row" { (markup::repo_name(&image.image)) }
                     td.end.wrap.soft { (image.reason) }

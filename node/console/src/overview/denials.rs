@@ -5,17 +5,19 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use trow_api_policy::access::ClusterPermission;
 use trow_raft_types::clock;
 
-use super::{ROWS, as_of, failed};
+use super::{ROWS, TIMEOUT, as_of, failed};
 use crate::PageRequest;
 use crate::policy::denied::Denials;
 
 /// A result is reused for this many times as long as its query took, and for at most [`REUSE_MAX`].
 const REUSE_FACTOR: u32 = 100;
 const REUSE_MAX: Duration = Duration::from_secs(60);
+/// A gap may be due to a node that is about to return.
+const REUSE_WITH_GAPS: Duration = Duration::from_secs(5);
 
 /// The last result of a query, which all users share. The query for denials reads a day of every node's audit log,
 /// and must not do so for every visit to the front page.
@@ -34,14 +36,18 @@ impl<T> Shared<T> {
     }
 
     /// Returns the saved result, or else that of `query`, with its time. Only one query runs at a time.
-    async fn get<E>(&self, query: impl Future<Output = Result<T, E>>) -> Result<(Arc<T>, u64), E> {
+    async fn get<E>(
+        &self,
+        query: impl Future<Output = Result<T, E>>,
+        reuse_max: impl Fn(&T) -> Duration,
+    ) -> Result<(Arc<T>, u64), E> {
         let mut saved = self.0.lock().await;
         if let Some(saved) = saved.as_ref().filter(|it| Instant::now() < it.expires) {
             return Ok((saved.value.clone(), saved.at));
         }
         let (began, at) = (Instant::now(), clock::now());
         let value = Arc::new(query.await?);
-        let expires = Instant::now() + (began.elapsed() * REUSE_FACTOR).min(REUSE_MAX);
+        let expires = Instant::now() + (began.elapsed() * REUSE_FACTOR).min(reuse_max(&value));
         *saved = Some(Saved { value: value.clone(), at, expires });
         Ok((value, at))
     }
@@ -51,9 +57,12 @@ pub(super) async fn part(visit: &PageRequest) -> Markup {
     if !visit.may_cluster(ClusterPermission::Audit) {
         return html! {};
     }
-    let (content, at) = match visit.console().denials.get(Denials::read(visit)).await {
-        Ok((denials, at)) => (denials.summary(visit, ROWS), at),
-        Err(error) => (failed(&error.message), clock::now()),
+    let reuse = |denials: &Denials| if denials.has_gaps() { REUSE_WITH_GAPS } else { REUSE_MAX };
+    let (content, at) = match timeout(TIMEOUT, visit.console().denials.get(Denials::read(visit), reuse)).await
+    {
+        Ok(Ok((denials, at))) => (denials.summary(visit, ROWS), at),
+        Ok(Err(error)) => (failed(&error.message), clock::now()),
+        Err(_) => (failed("the request timed out"), clock::now()),
     };
     let more = (visit.link("admission/", &[]), "All denials");
     super::part("denials", as_of("Admission denials", at), Some(more), content)
@@ -74,7 +83,7 @@ mod tests {
                     sleep(Duration::from_millis(took)).await;
                     value
                 };
-                shared.get(query).await.map(|(value, _)| *value)
+                shared.get(query, |_| REUSE_MAX).await.map(|(value, _)| *value)
             };
             assert_eq!(get(Err(())).await, Err(()));
             assert_eq!(tokio::join!(biased; get(Ok(1)), get(Ok(2))), (Ok(1), Ok(1)));

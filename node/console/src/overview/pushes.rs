@@ -10,7 +10,9 @@ use crate::{PageRequest, markup};
 pub(super) fn part(visit: &PageRequest, repos: &Loaded<RepositoryList>) -> Markup {
     let content = match repos {
         Err(why) => failed(why),
-        Ok(list) if list.total == 0 => html! { p.soft { "There are no images that you can pull yet." } },
+        Ok(list) if list.total == 0 => {
+            html! { p.soft { "No images that you can see have been pushed yet." } }
+        }
         Ok(list) => html! {
             table { tbody { @for repo in &list.repos {
                 @let tag = repo.newest.as_ref().map(|newest| format!(":{}", newest.tag)).unwrap_or_default();

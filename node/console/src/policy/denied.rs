@@ -76,11 +76,15 @@ impl Denials {
         Denials { rows, has_more: found.next.is_some() || !found.complete, gaps: found.gaps }
     }
 
+    pub(crate) fn has_gaps(&self) -> bool {
+        !self.gaps.is_empty()
+    }
+
     pub(super) fn headline(&self) -> String {
         let stopped = self.rows.iter().map(|row| &row.denial).filter(|denial| denial.not_enforced.is_none());
         let workloads: BTreeSet<_> = stopped.map(|denial| (&denial.namespace, &denial.object)).collect();
         let counted = markup::counted(workloads.len() as u64, "workload was", "workloads were");
-        match (workloads.is_empty(), self.has_more || !self.gaps.is_empty()) {
+        match (workloads.is_empty(), self.has_more || self.has_gaps()) {
             (true, false) => "Nothing was denied in the last 24 hours.".to_owned(),
             (true, true) => {
                 "No recent denials were found, but only part of the audit log was searched.".to_owned()

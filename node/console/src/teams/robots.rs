@@ -19,7 +19,7 @@ pub(super) fn section(visit: &PageRequest, team: &TeamScope, robots: &[RobotAcco
     html! {
         h2 { "Robot accounts" }
         @if robots.is_empty() {
-            p { "There are none. Create one for each CI system or cluster." }
+            p { "The team has no scoped robot accounts. Create one for each CI system or cluster." }
         } @else {
             table #robots {
                 thead { tr {

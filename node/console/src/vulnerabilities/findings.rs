@@ -60,7 +60,8 @@ pub(crate) fn section(visit: &PageRequest, scan: &ImageScan, skipped: usize) -> 
         div.wrap #result { (severity::summary(&scan.summary)) }
         p.soft {
             @if scan.summary.counts != Counts::default() {
-                (number(scan.summary.fixable.total())) " of " (number(scan.summary.counts.total())) " have a fix. "
+                (number(scan.fixable)) @if !is_filtered { " of " (number(scan.total)) }
+                @if scan.fixable == 1 { " has a fix. " } @else { " have a fix. " }
                 a href=(visit.link_here(&[("fixable", if is_filtered { "" } else { "true" }), ("after", "")])) {
                     @if is_filtered { "Show all findings" } @else { "Show only fixable findings" }
                 }

@@ -6,6 +6,8 @@ use std::collections::{HashMap, HashSet};
 use trow_api_admin::types::scan::search::{AffectedImage, Vulnerability};
 use trow_api_policy::vulnerability::Finding;
 
+use super::filter::Filter;
+
 /// The number of packages that are named for each vulnerability.
 const PACKAGES_MAX: usize = 5;
 
@@ -18,15 +20,18 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// Adds the findings of all platforms of one image.
-    pub(super) fn add(&mut self, image: &AffectedImage, mut findings: Vec<Finding>) {
+    /// Adds the findings of all platforms of one image, for each ID of which `filter` keeps any.
+    pub(super) fn add(&mut self, image: &AffectedImage, mut findings: Vec<Finding>, filter: &Filter) {
         let running = (!image.workloads.is_empty()).then_some(self.workloads.len());
         self.workloads.extend(running.map(|_| image.workloads.clone()));
         findings.sort_unstable_by(|a, b| a.id.cmp(&b.id));
-        for same in findings.chunk_by(|a, b| a.id == b.id) {
+        for same in
+            findings.chunk_by(|a, b| a.id == b.id).filter(|same| same.iter().any(|it| filter.keeps(it)))
+        {
             let (total, images) = self.found.entry(same[0].id.clone()).or_default();
             total.images += 1;
-            total.fixable_images += u64::from(same.iter().all(|it| it.fixed_in.is_some()));
+            total.fixable_images += u64::from(same.iter().any(|it| it.fixed_in.is_some()));
+            total.unfixed_images += u64::from(same.iter().any(|it| it.fixed_in.is_none()));
             total.has_more_workloads |= image.has_more_workloads;
             images.extend(running);
             for finding in same {

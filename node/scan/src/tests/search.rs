@@ -249,3 +249,42 @@ async fn the_overview_doubts_a_result_that_predates_the_current_database() {
     let overview = node.scans.overview(&permissions("root"), InUseTracking::Off).await.unwrap();
     assert_eq!((overview.critical, overview.unscanned, overview.incomplete), (0, 0, 1));
 }
+
+#[tokio::test]
+async fn the_overview_counts_a_running_image_once_and_in_a_repository_that_has_its_result() {
+    let node = Node::start().await;
+    for name in ["a/aaa:1", "a/app:1", "a/zzz:1"] {
+        node.put(name, &image("a")).await;
+    }
+    node.scanned(digest(&image("a")), &["CVE-1"]).await;
+    node.run(digest(&image("a")), "Pod shop/web").await;
+    let overview = node.scans.overview(&permissions("root"), InUseTracking::Fresh).await.unwrap();
+    assert_eq!((overview.images, overview.critical, overview.hidden), (1, 1, 0), "{overview:?}");
+    assert_eq!(overview.worst[0].name(), "a/aaa:1");
+}
+
+#[tokio::test]
+async fn a_fix_for_one_of_two_packages_is_partial_with_and_without_the_filter() {
+    let node = Node::start().await;
+    let (digest, mut submission) = (node.put("a/app:1", &image("a")).await, node.submission(&["CVE-1"]));
+    let findings = &mut submission.report.as_mut().unwrap().findings;
+    let mut unfixed = findings[0].clone();
+    (unfixed.package.name, unfixed.fixed_in) = ("vendored".to_owned(), None);
+    findings.push(unfixed);
+    node.scans.submit("worker", digest, submission).await.unwrap();
+    for fixable in [false, true] {
+        let query = SearchVulnerabilities { by_id: true, fixable, ..SearchVulnerabilities::default() };
+        let mut lines = node.scans.search(permissions("root"), query, InUseTracking::Off).await.unwrap();
+        let mut fixes = Vec::new();
+        while let Some(line) = lines.recv().await {
+            fixes.extend(line.vulnerability.map(|it| it.fix()));
+        }
+        assert_eq!(fixes, ["partial"]);
+    }
+    let (images, coverage) = search(&node, "root", json!({ "fixable": true, "package": "vendored" })).await;
+    let text = coverage.sentences(false).join(" ");
+    assert!(
+        images.is_empty() && text.contains("without a fix are omitted") && !text.contains("No name"),
+        "{text}"
+    );
+}

@@ -43,8 +43,10 @@ pub struct Vulnerability {
     pub packages: BTreeSet<String>,
     /// The number of images that have it.
     pub images: u64,
-    /// The number of those images in which each affected package has a fix.
+    /// The number of those images in which an affected package has a fix.
     pub fixable_images: u64,
+    /// The number of those images in which an affected package has no fix.
+    pub unfixed_images: u64,
     /// The number of workloads that run those images or will. Null without `view`, or if they are not tracked.
     pub workloads: Option<u64>,
     /// Whether there may be further workloads.
@@ -59,16 +61,17 @@ impl Vulnerability {
     }
 
     /// Returns whether it has a fix, as text.
-    pub fn fix(&self) -> String {
-        match self.fixable_images {
-            0 => "no fix".to_owned(),
-            count if count == self.images => "available".to_owned(),
-            count => format!("for {count} of {} images", self.images),
+    pub fn fix(&self) -> &'static str {
+        match (self.fixable_images, self.unfixed_images) {
+            (0, _) => "no fix",
+            (_, 0) => "available",
+            _ => "partial",
         }
     }
 }
 
-/// The response to `GET scan/overview`. An image that is in several repositories counts in each.
+/// The response to `GET scan/overview`. An image that is in several repositories counts in each, unless
+/// `only_running` is set.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ScanOverview {
     /// Whether the numbers cover only the images that workloads run or will run.
@@ -208,6 +211,9 @@ pub struct Coverage {
     pub id: Option<String>,
     /// The part of a package's name that was searched for. If it equals `id`, either had to match.
     pub package: Option<String>,
+    /// Whether the search was limited to the findings that have a fix.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub only_fixable: bool,
     /// The number of images within the search's scope.
     pub images: u64,
     /// The number of images whose results were searched.
@@ -346,7 +352,7 @@ impl Coverage {
         all.into_iter().flatten()
     }
 
-    /// Describes what a search without matches rests on.
+    /// Describes what the filter omits, or what a search without matches rests on.
     fn doubts(&self) -> Option<String> {
         let database = match self.database {
             Some(date) => format!("The database of {}", clock::timestamp(date)),
@@ -355,6 +361,10 @@ impl Coverage {
         let unlisted =
             "Packages that the scanner does not recognize, such as code that is compiled in, are not found.";
         match (&self.id, &self.package) {
+            _ if self.only_fixable => Some(
+                "Findings without a fix are omitted, as are packages that have no finding with a fix."
+                    .to_owned(),
+            ),
             _ if self.matches > 0 || !self.idle_matches.is_empty() => None,
             (Some(id), Some(package)) if id == package => Some(format!(
                 "{id:?} was searched for as an ID and as part of a package's name, but not as a vulnerability's \

@@ -27,7 +27,7 @@ pub(super) fn all(
     let (image, cached) = (&detail.image, cached(detail));
     html! {
         dl.states {
-            div #signature {
+            div #signature data-live {
                 dt { "Signature" }
                 dd {
                     @match &image.signed_by {
@@ -40,9 +40,9 @@ pub(super) fn all(
                 }
             }
             @if let Some(summary) = &image.vulnerabilities {
-                div #counts { dt { "Vulnerabilities" } dd { (severity::summary(summary)) } }
+                div #counts data-live { dt { "Vulnerabilities" } dd { (severity::summary(summary)) } }
             }
-            @if let Some(may_run) = may_run { div #admission { dt { "Admission" } dd { (may_run) } } }
+            @if let Some(may_run) = may_run { div #admission data-live="slow" { dt { "Admission" } dd { (may_run) } } }
             @if !cached.0.is_empty() { div { dt { "Cache" } dd { (cached) } } }
             @if !detail.nodes.is_empty() || detail.missing > 0 { div { dt { "Replicas" } dd { (replication(detail)) } } }
         }
@@ -55,7 +55,8 @@ pub(super) async fn policy_decision(
     name: &ImageName,
     detail: &ImageDetails,
 ) -> Option<Markup> {
-    if visit.is_poll() || !visit.permissions().is_authenticated() || detail.image.kind != IMAGE {
+    let is_skipped = visit.is_poll() && !visit.is_whole_poll();
+    if is_skipped || !visit.permissions().is_authenticated() || detail.image.kind != IMAGE {
         return None;
     }
     let full = format!("{}/{}", visit.host(), name.full());
@@ -82,7 +83,7 @@ pub(super) async fn policy_decision(
         (state(how, words))
         span.sub {
             @if decision.verdict == "allow" && decision.unchecked.is_empty() { (markup::sentence(&decision.why)) " " }
-            "For the “" (answer.namespace) "” namespace. " a href=(link) { "See the rule" }
+            "For the name below, in the “" (answer.namespace) "” namespace. " a href=(link) { "See the rule" }
         }
     })
 }
