@@ -18,7 +18,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 100
     env:
-      RUSTUP_TOOLCHAIN: 1.95.0
+      RUSTUP_TOOLCHAIN: 1.100.1
     steps:
       - uses: actions/checkout@v5
         with:
@@ -63,7 +63,7 @@ jobs:
           - kubernetes 16/16
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # The tests mount loop devices, and start containers and Kubernetes. The root of a private cgroup namespace
       # contains the job's processes, so it could not delegate controllers to the Kubernetes nodes.
       options: --privileged --init --cgroupns=host
@@ -80,13 +80,17 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache: false
       # For MinIO and Garage, and for prebuilt Kubernetes, Helm, cosign and nextest.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - name: Install Python
+        run: |
+          micromamba create -qy -p /opt/python --override-channels -c conda-forge "python=$(cat .python-version)"
+          echo /opt/python/bin >> "$GITHUB_PATH"
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # A container's /dev does not get the devices that the kernel adds later.
       - name: Create the loop device files

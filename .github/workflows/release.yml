@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-24.04
     container:
       # The image includes this system's C library.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # buildah needs mounts and namespaces.
       options: --privileged --init
     timeout-minutes: 120

@@ -102,7 +102,7 @@ pub struct Client {
 pub(crate) fn crypto() {
     static CRYPTO: OnceLock<()> = OnceLock::new();
     CRYPTO.get_or_init(|| {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        crate::crypto::install();
     });
 }
 

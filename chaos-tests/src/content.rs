@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use rand::RngCore;
+use rand::Rng;
 use trow_raft_types::{Algorithm, Digest, Hasher};
 
 const CHUNK: usize = 64 * 1024;

@@ -28,6 +28,7 @@ pub mod require;
 pub mod binary;
 pub mod clock;
 pub mod cluster;
+pub mod crypto;
 pub mod ports;
 pub mod process;
 pub mod test_cluster;
@@ -84,3 +85,6 @@ pub mod timing;
 pub mod wait;
 
 mod shutdown;
+
+// Only tests use it. Cargo.toml explains why it is not a development dependency.
+use proptest as _;

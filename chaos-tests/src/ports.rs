@@ -8,7 +8,7 @@
 
 use std::net::{TcpListener, UdpSocket};
 
-use rand::Rng;
+use rand::RngExt;
 
 /// The size of a block: ten ports for each of ten nodes.
 const BLOCK: u16 = 100;

@@ -74,7 +74,7 @@ impl S3 {
                 command.args(["-c", "garage.toml", "server"]);
             }
         }
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        crate::crypto::install();
         let client =
             variables(&address).into_iter().try_fold(AmazonS3Builder::new(), |client, (name, value)| {
                 anyhow::Ok(client.with_config(name.to_lowercase().parse()?, value))

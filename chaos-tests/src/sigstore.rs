@@ -287,7 +287,7 @@ pub fn bundle_by_key(key: &KeyPair, statement: &str) -> Value {
 
 /// Returns a new P-256 key.
 pub fn new_key() -> KeyPair {
-    KeyPair::generate().expect("randomness is available")
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("randomness is available")
 }
 
 /// A TUF repository with one key for all roles.

@@ -5,7 +5,7 @@
 # It is for machines like the one that builds it. `.ci/package` makes one for amd64 and arm64.
 
 # Debian 12, whose C library finds names by /etc/hosts and DNS without further files.
-ARG RUST=docker.io/library/rust:1.95.0-slim-bookworm
+ARG RUST=docker.io/library/rust:1.100.1-slim-bookworm
 
 FROM ${RUST} AS build
 RUN apt-get update -q \

@@ -18,7 +18,7 @@ use cli::{Cli, Collector};
 /// Runs the command that the arguments name.
 pub fn main() -> ExitCode {
     let cli = Cli::from_process_args();
-    let was_installed = rustls::crypto::ring::default_provider().install_default().is_err();
+    let was_installed = !trow_tls::crypto::install();
     let traces = cli.collector().map(|collector| traces::configure(collector.endpoint())).transpose();
     let traces = traces.map_err(|why| Collector::invalid(&why)).map(Option::unwrap_or_default);
     if let Err(why) = traces.and_then(|traces| logging::start(&cli.log, cli.log_format.into(), traces)) {

@@ -76,7 +76,7 @@ pub trait Upstreams: Send + Sync + 'static {
         &'a self,
         name: &'a UpstreamName,
         digest: &'a Digest,
-        range: &'a (dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
+        range: &'a (dyn Fn(u64) -> Option<Range<u64>> + Send + Sync),
     ) -> BoxFuture<'a, Result<PulledBlob, PullError>>;
 
     /// Returns the upstream's tag list, or the cached tags if the upstream is unavailable.

@@ -40,11 +40,13 @@ pub(crate) struct Calling<'a> {
 impl Peers {
     /// The others find this node's certificate in `root`.
     pub(crate) fn open(root: &Path, me: usize, first_port: u16) -> Result<&'static Peers> {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        chaos_tests::crypto::install();
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
         fs::write(root.join(format!("{me}/certificate")), made.cert.der())?;
         let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
-        let server = ServerConfig::builder().with_no_client_auth();
+        let server = ServerConfig::builder_with_provider(chaos_tests::crypto::provider().into())
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth();
         let server = Arc::new(server.with_single_cert(vec![made.cert.der().clone()], key)?);
         Ok(Box::leak(Box::new(Peers { root: root.to_owned(), first_port, server, idle: Default::default() })))
     }
@@ -65,7 +67,10 @@ impl Peers {
     fn dial(&self, node: usize) -> Result<Stream> {
         let mut roots = RootCertStore::empty();
         roots.add(fs::read(self.root.join(format!("{node}/certificate")))?.into())?;
-        let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let config = ClientConfig::builder_with_provider(chaos_tests::crypto::provider().into())
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
         let tcp = TcpStream::connect((Ipv4Addr::LOCALHOST, port(self.first_port, node) + 1))?;
         tcp.set_nodelay(true)?;
         let mut tls = ClientConnection::new(Arc::new(config), "localhost".try_into()?)?;

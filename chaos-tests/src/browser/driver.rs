@@ -64,7 +64,7 @@ impl Driver {
             "goog:chromeOptions": { "args": flags, "binary": crate::require::find("chromium") },
             "goog:loggingPrefs": { "browser": "SEVERE" },
         });
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        crate::crypto::install();
         let http = reqwest::Client::builder().no_proxy().timeout(LIMIT).build()?;
         let url = format!("http://127.0.0.1:{port}/session");
         let made = send(http.post(&url).json(&json!({ "capabilities": { "alwaysMatch": wanted } }))).await?;

@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** a round permanently removes at most two members, so a majority and a replica of each blob remain.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::testbed::FOUNDERS;

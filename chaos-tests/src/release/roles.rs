@@ -3,7 +3,7 @@
 //! A blob has two replicas when it is acknowledged, and three when the cluster is settled. One disk may therefore be
 //! lost at any time, and a second one only before the clients start.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 

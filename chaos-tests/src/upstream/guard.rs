@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use rand::RngCore as _;
+use rand::Rng as _;
 
 /// The authentication that the registry requires.
 #[derive(Clone, Debug)]

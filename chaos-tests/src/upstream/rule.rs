@@ -131,6 +131,6 @@ impl Rule {
             && self.kind.is_none_or(|kind| seen.kind == kind)
             && seen.target.contains(&self.part);
         let spent = |left: u64| left.checked_sub(1);
-        fits && self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spent).is_ok()
+        fits && self.left.try_update(Ordering::Relaxed, Ordering::Relaxed, spent).is_ok()
     }
 }

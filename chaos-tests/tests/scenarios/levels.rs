@@ -144,8 +144,8 @@ async fn unknown_command() -> Result<()> {
     push(&cluster, 2, &mut acked).await?;
 
     // Two nodes follow the wrong rule and agree on what the third does not know.
-    for index in 0..3 {
-        stop(&mut cluster.nodes[index])?;
+    for node in &mut cluster.nodes {
+        stop(node)?;
     }
     for node in &mut cluster.nodes[..2] {
         node.env.push(("TROW_PLANTED".to_owned(), "h9-above-level".to_owned()));

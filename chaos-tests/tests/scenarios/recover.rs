@@ -175,14 +175,14 @@ async fn two_of_five() -> Result<()> {
         Ok(late.push(&fixture.nodes[2], "shop", "late").await?.status == 201)
     })
     .await?;
-    for node in 1..=3 {
-        fixture.cluster.nodes[node].kill();
+    for node in &mut fixture.cluster.nodes[1..=3] {
+        node.kill();
     }
-    for node in 0..=1 {
-        fixture.cluster.nodes[node].start()?;
+    for node in &mut fixture.cluster.nodes[0..=1] {
+        node.start()?;
     }
-    for node in 0..=1 {
-        fixture.cluster.nodes[node].ready(WAIT_LIMIT).await?;
+    for node in &mut fixture.cluster.nodes[0..=1] {
+        node.ready(WAIT_LIMIT).await?;
     }
 
     let done = fixture.json("recover --lost n3 --lost n4 --lost n5").await?;
@@ -190,11 +190,11 @@ async fn two_of_five() -> Result<()> {
     fixture.nodes.truncate(2);
     fixture.pulls("shop", "late", &late).await?;
     let pushed = fixture.push("shop", "after").await?;
-    for node in 0..=1 {
-        fixture.cluster.nodes[node].kill();
+    for node in &mut fixture.cluster.nodes[0..=1] {
+        node.kill();
     }
-    for node in 0..=1 {
-        fixture.cluster.nodes[node].start()?;
+    for node in &mut fixture.cluster.nodes[0..=1] {
+        node.start()?;
     }
     fixture.cluster.healthy(WAIT_LIMIT).await?;
     for (tag, image) in [("early", &early), ("late", &late), ("after", &pushed)] {

@@ -97,7 +97,7 @@ impl Registries {
     /// Creates a client with a custom resolver and proxies.
     pub fn with(settings: UpstreamSettings, lookup: Arc<dyn Lookup>, proxies: Proxies) -> Registries {
         // The binary has already installed the provider, but a unit test has not.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        trow_tls::crypto::install();
         let shared = Arc::new(Shared::new(lookup, proxies));
         let files = Files::load(&settings, &Files::default(), watch::read);
         let active = ActiveConfig::new(settings, files, shared.clone());

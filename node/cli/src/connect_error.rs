@@ -108,7 +108,7 @@ mod tests {
             stream.write_all(&[0x15, 0x03, 0x03, 0x00, 0x02, 0x02, 0x16]).await.unwrap();
             let _ = stream.shutdown().await;
         });
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        trow_tls::crypto::install();
         let error = reqwest::Client::builder().no_proxy().build().unwrap().get(base.clone()).send().await;
         let text = describe(&base, &error.unwrap_err());
         assert!(text.contains(&format!("try https://{}", base.authority())), "{text}");

@@ -2,6 +2,10 @@
 
 use std::borrow::Cow;
 
+use icu_properties::props::{
+    BinaryProperty as _, DefaultIgnorableCodePoint, EnumeratedProperty as _, GeneralCategory,
+    GeneralCategoryGroup,
+};
 use trow_api_admin::text::is_deceptive;
 
 /// Escapes the characters that can control a terminal, reverse text or hide in it. Letters of all scripts are kept,
@@ -27,20 +31,12 @@ fn is_visible(c: char) -> bool {
     match c {
         '\\' => false,
         ' '..='~' => true,
-        // Fillers, joiners and variation selectors count as printable, but have no glyph.
-        '\u{34f}'
-        | '\u{115f}'
-        | '\u{1160}'
-        | '\u{17b4}'
-        | '\u{17b5}'
-        | '\u{180b}'..='\u{180f}'
-        | '\u{2800}'
-        | '\u{3164}'
-        | '\u{fe00}'..='\u{fe0f}'
-        | '\u{ffa0}'
-        | '\u{e0100}'..='\u{e01ef}' => false,
-        // After the first character, `escape_debug` keeps everything printable, including combining marks.
-        _ => format!("a{c}").escape_debug().count() == 2 && !c.is_control(),
+        // The blank Braille pattern is a symbol, but has no glyph.
+        '\u{2800}' => false,
+        _ => {
+            let unprintable = GeneralCategoryGroup::Other.union(GeneralCategoryGroup::Separator);
+            !unprintable.contains(GeneralCategory::for_char(c)) && !DefaultIgnorableCodePoint::for_char(c)
+        }
     }
 }
 

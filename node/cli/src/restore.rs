@@ -324,7 +324,7 @@ mod tests {
 
     /// Runs `ensure_policy` against a server that sends these statuses and bodies in turn.
     fn ensure(responses: [(u16, &'static str); 2]) -> Result<(), Failure> {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        trow_tls::crypto::install();
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("--server=http://{}", listener.local_addr().unwrap());
         std::thread::spawn(move || {

@@ -84,7 +84,7 @@ impl Identity {
     }
 
     fn generate(data_dir: &Path) -> Result<Identity, IdentityError> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         atomic_file::write_secret(data_dir, KEY_FILE, key.serialize_pem().as_bytes())
             .map_err(|source| IdentityError::Io { doing: "write", path: data_dir.join(KEY_FILE), source })?;
         Ok(Identity::from_key(key))

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use rand::TryRngCore as _;
+use rand::TryRng as _;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use trow_raft_types::ClusterId;
@@ -61,7 +61,7 @@ impl Sealer {
     /// There are no random numbers.
     pub fn seal(&self, secret: &[u8]) -> Result<Vec<u8>, SealError> {
         let mut nonce = [0; NONCE_LEN];
-        rand::rngs::OsRng.try_fill_bytes(&mut nonce).map_err(|_| SealError::Random)?;
+        rand::rngs::SysRng.try_fill_bytes(&mut nonce).map_err(|_| SealError::Random)?;
         let mut sealed = secret.to_vec();
         self.key
             .seal_in_place_append_tag(

@@ -13,7 +13,7 @@ pub(crate) struct Signer(KeyPair);
 
 impl Signer {
     pub(crate) fn new() -> Result<Signer> {
-        Ok(Signer(KeyPair::generate()?))
+        Ok(Signer(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?))
     }
 
     /// Returns the public key as PEM.

@@ -75,7 +75,7 @@ impl FakeApi {
 
     /// How a Pod reaches it.
     pub fn config(&self) -> kube::Config {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        trow_tls::crypto::install();
         let mut config = kube::Config::new(format!("http://127.0.0.1:{}", self.port).parse().unwrap());
         // Retries of the client would only make the tests slower.
         (config.root_cert, config.default_retry) = (Some(Vec::new()), false);

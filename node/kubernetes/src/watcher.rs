@@ -287,7 +287,7 @@ mod tests {
         let config = kube::Config::new(format!("http://{}", listener.local_addr().unwrap()).parse().unwrap());
         tokio::spawn(axum::serve(listener, axum::Router::new().fallback(pages)).into_future());
 
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        trow_tls::crypto::install();
         let api = Arc::new(KubernetesApi::new(config, "trow").unwrap());
         let transport = Arc::new(Transport {
             api,

@@ -152,6 +152,7 @@ async fn refused_heads_get_a_reply_as_any_other() {
 #[tokio::test]
 async fn a_client_that_speaks_tls_to_a_plain_listener_is_told_at_once() {
     let server = start(Limits::default()).await;
+    #[expect(deprecated, reason = "Trow uses ring too")]
     let config = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
     let config = config.with_safe_default_protocol_versions().unwrap();
     let config = config.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth();

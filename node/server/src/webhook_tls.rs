@@ -19,7 +19,6 @@ use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
 use rustls::ServerConfig;
-use rustls::crypto::ring::default_provider;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use tokio_util::sync::CancellationToken;
 
@@ -113,7 +112,7 @@ fn config(
     resolver: Arc<dyn ResolvesServerCert>,
     callers: Option<Arc<ClientVerifier>>,
 ) -> Result<ServerConfig, rustls::Error> {
-    let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+    let builder = ServerConfig::builder_with_provider(Arc::new(trow_tls::crypto::provider()))
         .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])?;
     let verifies_callers = callers.is_some();
     let builder = match callers {

@@ -35,7 +35,7 @@ impl Nodes {
         let dir = tempfile::tempdir().unwrap();
         let dev = Dev::start(dir.path(), nodes);
         // Chosen before any client is made, as the program does.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        trow_tls::crypto::install();
         let http = reqwest::Client::builder().timeout(PATIENCE).build().unwrap();
         Nodes { restarted: vec![], dev, http, _dir: dir }
     }

@@ -27,7 +27,7 @@ struct Pair {
 fn ask(address: &str, name: &'static str, bundle: &str, caller: Option<&Pair>) -> std::io::Result<u16> {
     let mut roots = RootCertStore::empty();
     CertificateDer::pem_slice_iter(bundle.as_bytes()).for_each(|one| roots.add(one.unwrap()).unwrap());
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(Arc::new(trow_tls::crypto::provider()));
     let builder = builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
     let config = match caller {
         None => builder.with_no_client_auth(),
@@ -93,7 +93,7 @@ fn verdict(address: &str, bundle: &str, image: &str) -> Option<String> {
         assert_eq!(reply.status(), 200);
         reply.json::<Value>().await.unwrap()
     };
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    trow_tls::crypto::install();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let answer = runtime.block_on(work);
     let response = &answer["response"];

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
@@ -33,7 +32,7 @@ impl ClientCas {
     /// # Errors
     /// `roots` is empty.
     pub fn new(roots: RootCertStore) -> Result<ClientCas, VerifierBuilderError> {
-        let provider = Arc::new(default_provider());
+        let provider = Arc::new(crate::crypto::provider());
         Ok(ClientCas(WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build()?))
     }
 }

@@ -1,6 +1,7 @@
 //! Verification of certificates, HTTP clients for other systems, and watching of certificate and credential files.
 
 pub mod client_certificate;
+pub mod crypto;
 pub mod handshake_error;
 pub mod outbound;
 pub mod pem;

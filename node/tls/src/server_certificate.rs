@@ -10,7 +10,6 @@ use std::time::Duration;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
@@ -75,7 +74,7 @@ fn roots_verifier(named: Vec<CertificateDer<'static>>) -> Result<CaVerifier, Err
 }
 
 fn provider() -> Arc<CryptoProvider> {
-    CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(default_provider()))
+    CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(crate::crypto::provider()))
 }
 
 fn client(

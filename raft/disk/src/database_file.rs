@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::fatal;
@@ -82,27 +82,27 @@ impl DatabaseFile {
 }
 
 impl StorageBackend for DatabaseFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.file.metadata()?.len())
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(out, offset)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.file.read_exact_at(out, offset)?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         // Truncation frees space, which must be allocated again.
         self.allocated.lock().retain(|step| (step + 1) * ALLOCATION_CHUNK <= len);
-        self.file.set_len(len)
+        Ok(self.file.set_len(len)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.file.sync_data()
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.file.sync_data()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.allocate(offset, data.len())?;
-        self.file.write_all_at(data, offset)
+        Ok(self.file.write_all_at(data, offset)?)
     }
 }
 
@@ -135,19 +135,19 @@ pub struct SyncedBackend<B> {
 }
 
 impl<B: StorageBackend> StorageBackend for SyncedBackend<B> {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.inner.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.inner.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.inner.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         if self.syncs.skip.load(Ordering::SeqCst) {
             return Ok(());
         }
@@ -162,11 +162,11 @@ impl<B: StorageBackend> StorageBackend for SyncedBackend<B> {
         }
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.inner.write(offset, data)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.inner.close()
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use redb::backends::FileBackend;
-use redb::{Builder, Database, ReadableDatabase as _, StorageBackend};
+use redb::{BackendError, Builder, Database, ReadableDatabase as _, StorageBackend};
 use trow_raft_disk::database_file::{DatabaseFile, FsyncStats, SyncedBackend};
 use trow_raft_disk::reserve::Reserve;
 use trow_raft_types::{Planted, Variant};
@@ -36,7 +36,7 @@ impl Default for FileOptions {
 /// Creates a new file with all tables. It does not use the reserve, because the file is only a copy and the
 /// log may need the space.
 pub(super) fn create(file: &Path) -> Result<Database, StateError> {
-    let inner = FileBackend::new(OpenOptions::new().read(true).write(true).create_new(true).open(file)?)?;
+    let inner = FileBackend::new(OpenOptions::new().read(true).write(true).create_new(true).open(file)?);
     let mut builder = Builder::new();
     builder.set_cache_size(TEMP_CACHE_SIZE);
     let database = builder.create_with_backend(SyncedBackend { inner, syncs: FsyncStats::default() })?;
@@ -52,7 +52,7 @@ pub(super) fn open(file: &Path, planted: Planted, options: &FileOptions) -> Resu
     builder.set_cache_size(options.cache_size);
     let database = if planted.is(Variant::SkipFsyncCheckpoint) {
         let inner = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(file)?;
-        builder.create_with_backend(Unsynced(FileBackend::new(inner)?))?
+        builder.create_with_backend(Unsynced(FileBackend::new(inner)))?
     } else if let Some(reserve) = &options.reserve {
         let inner = DatabaseFile::open(file, reserve.clone())?;
         builder.create_with_backend(SyncedBackend { inner, syncs: FsyncStats::default() })?
@@ -130,22 +130,22 @@ pub(super) fn with_backend(backend: impl StorageBackend, cache: usize) -> Result
 struct Unsynced(FileBackend);
 
 impl StorageBackend for Unsynced {
-    fn len(&self) -> Result<u64, io::Error> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.0.len()
     }
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.0.read(offset, out)
     }
-    fn set_len(&self, len: u64) -> Result<(), io::Error> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.0.set_len(len)
     }
-    fn sync_data(&self) -> Result<(), io::Error> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(())
     }
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.0.write(offset, data)
     }
-    fn close(&self) -> Result<(), io::Error> {
+    fn close(&self) -> Result<(), BackendError> {
         self.0.close()
     }
 }

@@ -6,7 +6,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use redb::{Database, ReadOnlyTable, ReadableDatabase as _};
+use redb::{Database, ReadOnlyTable, ReadableDatabase as _, ReadableTable as _};
 
 use crate::StateError;
 use crate::key::Table;
@@ -56,7 +56,7 @@ impl Rows for Overlay {
         let layers = self.layers.iter().filter(|layer| !layer.is_empty(table));
         let mut layers: Vec<_> = layers.map(|layer| layer.range(table, from, to, self.batch)).collect();
         let end = to.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut base = self.base.tables[table as usize].range::<&[u8]>((Bound::Included(from), end))?;
+        let mut base = self.base.tables[table as usize].range((Bound::Included(from), end))?;
         let mut filed = base.next().transpose()?;
         loop {
             // Find the smallest next key. If several layers contain it, the newest wins.

@@ -159,7 +159,7 @@ impl FactSources {
         };
         let mut resolved = resolve(&[])?;
         let served = match &pulled {
-            Ok(Ok(pulled)) => Some(pulled.digest).filter(|_| pulled.cooldown.is_none()),
+            Ok(Ok(pulled)) => pulled.cooldown.is_none().then_some(pulled.digest),
             _ => None,
         };
         if resolved.held.is_some()

@@ -58,7 +58,7 @@ impl Upstreams for Silent {
         &'a self,
         _: &'a UpstreamName,
         _: &'a Digest,
-        _: &'a (dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
+        _: &'a (dyn Fn(u64) -> Option<Range<u64>> + Send + Sync),
     ) -> BoxFuture<'a, Result<PulledBlob, PullError>> {
         Box::pin(async move { std::future::pending().await })
     }

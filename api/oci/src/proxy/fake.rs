@@ -131,7 +131,7 @@ impl Upstreams for FakeUpstreams {
         &'a self,
         name: &'a UpstreamName,
         digest: &'a Digest,
-        range: &'a (dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
+        range: &'a (dyn Fn(u64) -> Option<Range<u64>> + Send + Sync),
     ) -> BoxFuture<'a, Result<PulledBlob, PullError>> {
         Box::pin(async move {
             let repo = self.repo("blob", name, digest)?;

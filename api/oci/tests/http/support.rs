@@ -129,6 +129,7 @@ impl Registry {
         let service = trow_api_oci::router(api).into_make_service_with_connect_info::<SocketAddr>();
         tokio::spawn(async move { axum::serve(listener, service).await });
         // The first test of the process has installed it.
+        #[expect(deprecated, reason = "Trow uses ring too")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = Client::builder().timeout(BOUND).build().unwrap();
         Registry { address, blobs, upstreams, counters, manifest_cache, metadata, client, _dirs: dirs }

@@ -90,3 +90,9 @@ fn merge_keys_empty_documents_and_many_aliases_need_the_relaxed_syntax() {
         assert!(super::read(text, Syntax::Strict).is_err(), "{text:?}");
     }
 }
+
+#[test]
+fn tags_and_uppercase_radix_prefixes_keep_their_meaning_in_stored_policies() {
+    let root = super::read("a: !str 123\nb: !int 7\nc: 0X1F\n", Syntax::Strict).unwrap();
+    assert_eq!(root.value.to_json(), serde_json::json!({ "a": "123", "b": 7.0, "c": "0X1F" }));
+}

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use rand::Rng;
+use rand::RngExt;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use serde_json::Value;
 

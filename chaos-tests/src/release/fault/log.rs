@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 
@@ -62,7 +62,7 @@ impl PlannedFault<'_> {
         let (expected, evidence) = match target {
             Target::LastRecord => {
                 let last = records.last().context("log.wal has no record")?;
-                flip(&wal, &last.clone().choose_multiple(rng, MANY), rng)?;
+                flip(&wal, &last.clone().sample(rng, MANY), rng)?;
                 (Reaction::Starts, format!("{MANY} bits of the last record of log.wal"))
             }
             Target::AnyRecord => {
@@ -81,8 +81,7 @@ impl PlannedFault<'_> {
                 for file in [&database, &wal] {
                     let bytes = fs::read(file)?;
                     // Most of both files is zeros that nothing reads.
-                    let mut offsets =
-                        (0..bytes.len()).filter(|at| bytes[*at] != 0).choose_multiple(rng, MANY);
+                    let mut offsets = (0..bytes.len()).filter(|at| bytes[*at] != 0).sample(rng, MANY);
                     offsets.extend(
                         occurrences(&bytes, &tag).into_iter().filter(|_| target == Target::RunningNode),
                     );

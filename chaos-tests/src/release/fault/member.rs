@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use rand::Rng;
+use rand::RngExt;
 use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::Value;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 use tokio::task::JoinSet;
 

@@ -13,7 +13,7 @@ use chaos_tests::upstream::{Effect, Kind, Rule, Upstream};
 use chaos_tests::wait::until;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::Value;

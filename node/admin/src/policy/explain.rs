@@ -95,7 +95,7 @@ pub(super) async fn explain(r: Request<ExplainImages, ImagePolicy>) -> Result<Ex
         namespace: &namespace,
         labels: request.labels.as_ref(),
         images: &request.images,
-        permissions: Some(permissions).filter(|_| !may_view),
+        permissions: (!may_view).then_some(permissions),
         reader: permissions,
         resolve: request.resolve,
         details: r.parameters()?.details == Some(true) && !request.seen,

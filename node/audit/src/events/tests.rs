@@ -29,7 +29,7 @@ struct Hook {
 
 impl Hook {
     async fn start(statuses: &[u16]) -> Hook {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        trow_tls::crypto::install();
         let (send, requests) = mpsc::unbounded_channel();
         let statuses = Arc::new(Mutex::new(VecDeque::from(statuses.to_vec())));
         let answer = move |head: Parts, body: Bytes| {
@@ -185,7 +185,10 @@ async fn a_receiver_with_a_private_certificate_is_trusted_by_ca_file_alone() {
     let [own, other] =
         [(); 2].map(|()| rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap());
     let key = rustls::pki_types::PrivateKeyDer::try_from(own.signing_key.serialize_der()).unwrap();
-    let tls = rustls::ServerConfig::builder().with_no_client_auth();
+    let tls = rustls::ServerConfig::builder_with_provider(trow_tls::crypto::provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
     let tls = tokio_rustls::TlsAcceptor::from(Arc::new(
         tls.with_single_cert(vec![own.cert.der().clone()], key).unwrap(),
     ));

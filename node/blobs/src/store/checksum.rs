@@ -73,7 +73,7 @@ impl Checksums {
         if table.len() as u64 != length.div_ceil(CHUNK as u64).checked_mul(4)? {
             return None;
         }
-        let chunks = table.chunks_exact(4).map(|crc| u32::from_le_bytes([crc[0], crc[1], crc[2], crc[3]]));
+        let chunks = table.as_chunks().0.iter().copied().map(u32::from_le_bytes);
         Some(Checksums { length, chunks: chunks.collect() })
     }
 }

@@ -50,9 +50,9 @@ pub enum PersistError {
     #[error("the content has digest {computed}, not {claimed}")]
     DigestMismatch {
         /// The expected digest.
-        claimed: Digest,
+        claimed: Box<Digest>,
         /// The actual digest.
-        computed: Digest,
+        computed: Box<Digest>,
     },
     /// The store failed.
     #[error(transparent)]

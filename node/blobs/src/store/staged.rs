@@ -285,7 +285,6 @@ impl Staged {
         };
         let Staged { inner, file, buffered: gathered, buffered_len: gathered_len, mut write_back, .. } = self;
         write_back.finish().await;
-        #[allow(clippy::result_large_err, reason = "two digests, once per blob")]
         let work = move || {
             inner.space.require(gathered_len as u64)?;
             let file = file.map_or_else(|| create_file(&inner, None), Ok)?;
@@ -299,7 +298,10 @@ impl Staged {
                 None => digest_of(&file.path, digest.algorithm())?,
             };
             if computed != digest {
-                return Err(PersistError::DigestMismatch { claimed: digest, computed });
+                return Err(PersistError::DigestMismatch {
+                    claimed: digest.into(),
+                    computed: computed.into(),
+                });
             }
             let sums = hasher.checksums();
             let installed = inner.write_times.time(|| install(&inner, &file, &sums)).inspect_err(failed)?;

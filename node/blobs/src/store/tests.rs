@@ -100,7 +100,7 @@ async fn content_with_another_digest_is_refused_and_leaves_nothing() {
     staged.write(Bytes::from_static(b"what came")).await.unwrap();
     match staged.persist(&claimed).await {
         Err(PersistError::DigestMismatch { claimed: said, computed }) => {
-            assert_eq!((said, computed), (claimed, Digest::sha256(b"what came")));
+            assert_eq!((*said, *computed), (claimed, Digest::sha256(b"what came")));
         }
         other => panic!("{other:?}"),
     }

@@ -182,7 +182,7 @@ impl UpstreamBlobs {
         &self,
         name: &UpstreamName,
         digest: &Digest,
-        range: &(dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
+        range: &(dyn Fn(u64) -> Option<Range<u64>> + Send + Sync),
         use_read_cache: bool,
     ) -> Result<PulledBlob, PullError> {
         let size = self.blob_size(name, digest).await?;

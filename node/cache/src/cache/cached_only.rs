@@ -49,7 +49,7 @@ impl Upstreams for CachedOnly {
         &'a self,
         name: &'a UpstreamName,
         digest: &'a Digest,
-        range: &'a (dyn for<'s> Fn(u64) -> Option<Range<u64>> + Send + Sync),
+        range: &'a (dyn Fn(u64) -> Option<Range<u64>> + Send + Sync),
     ) -> BoxFuture<'a, Result<PulledBlob, PullError>> {
         Box::pin(async move {
             self.0.wait_for_index().await?;

@@ -31,7 +31,7 @@ impl CacheSpace {
             let then = reserved.saturating_add(bytes);
             (total == 0 || used.saturating_add(then) <= high).then_some(then)
         };
-        self.reserved.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).ok()?;
+        self.reserved.try_update(Ordering::Relaxed, Ordering::Relaxed, fits).ok()?;
         Some(SpaceReservation::new(&self.reserved, bytes))
     }
 

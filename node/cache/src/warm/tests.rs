@@ -103,7 +103,7 @@ impl Upstreams for FakeUpstreams {
         &'a self,
         _: &'a UpstreamName,
         digest: &'a Digest,
-        range: &'a (dyn for<'s> Fn(u64) -> Option<std::ops::Range<u64>> + Send + Sync),
+        range: &'a (dyn Fn(u64) -> Option<std::ops::Range<u64>> + Send + Sync),
     ) -> BoxFuture<'a, Result<PulledBlob, PullError>> {
         Box::pin(async move {
             let bytes = self.blobs.get(digest).cloned().ok_or(PullError::NotFound)?;

@@ -2,7 +2,7 @@
 
 use bytes::{Buf as _, Bytes};
 use http::{Method, StatusCode};
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 use trow_raft_types::Digest;
 
 use super::connection::{Call, Connection, MANIFEST_TYPE, Reply, transfer_timeout};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use rand::TryRngCore as _;
+use rand::TryRng as _;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, KeyUsagePurpose};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
@@ -39,7 +39,7 @@ impl ClusterFiles {
             path: PathBuf::from(CA_CERT),
             why: error.to_string(),
         };
-        let key = KeyPair::generate().map_err(invalid)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(invalid)?;
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "Trow cluster");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -126,7 +126,7 @@ impl ClusterFiles {
 
 fn random_secret() -> Result<String, ClusterDirError> {
     let mut bytes = [0; 32];
-    rand::rngs::OsRng.try_fill_bytes(&mut bytes).map_err(|error| ClusterDirError::Io {
+    rand::rngs::SysRng.try_fill_bytes(&mut bytes).map_err(|error| ClusterDirError::Io {
         doing: "generate random bytes for",
         path: PathBuf::from(JOIN_SECRET),
         source: io::Error::other(error),

@@ -95,7 +95,7 @@ impl Tls {
     }
 
     fn presenting(cluster: &ClusterDir, leaf: Arc<CurrentLeaf>) -> Result<Tls, TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(trow_tls::crypto::provider());
         let mut roots = RootCertStore::empty();
         roots.add(cluster.ca_cert().clone())?;
         // Only nodes may dial this one.

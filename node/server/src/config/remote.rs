@@ -65,7 +65,7 @@ fn remote(r: &mut Reader, name: &str) -> Option<RemoteSettings> {
         Err(why) => r.problem(format_key(&path("connect_to")), why),
     }
     // Docker Hub has several names, and only one of them serves the API.
-    connection.endpoint = Some(endpoint).filter(|_| !host.is_docker() || connection.connect_to.is_some());
+    connection.endpoint = (!host.is_docker() || connection.connect_to.is_some()).then_some(endpoint);
     Some(RemoteSettings { host, connection, bandwidth, min_free })
 }
 

@@ -13,7 +13,6 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use prometheus_client::registry::Registry;
 use rustls::ServerConfig;
-use rustls::crypto::ring::default_provider;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -94,7 +93,9 @@ pub fn load_and_watch(
     let held = contents(files);
     let pair = parse(files, &held)?;
     let current = Arc::new(CurrentCertificate(ArcSwap::from_pointee(pair)));
-    let mut config = ServerConfig::builder().with_no_client_auth().with_cert_resolver(current.clone());
+    let builder = ServerConfig::builder_with_provider(Arc::new(trow_tls::crypto::provider()));
+    let builder = builder.with_safe_default_protocol_versions().expect("ring supports TLS 1.2 and 1.3");
+    let mut config = builder.with_no_client_auth().with_cert_resolver(current.clone());
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     let (of, paths) = (files.listener, [files.cert.clone(), files.key.clone()]);
     let (served, files) = (current.clone(), files.clone());
@@ -145,7 +146,7 @@ fn parse(files: &CertificateFiles, [cert, key]: &[Content; 2]) -> Result<Certifi
         (cert, key) => return Err(CertificateError(cert.err().into_iter().chain(key.err()).collect())),
     };
     let pair = |chain: &[CertificateDer<'static>]| {
-        CertifiedKey::from_der(chain.to_vec(), key.clone_key(), &default_provider())
+        CertifiedKey::from_der(chain.to_vec(), key.clone_key(), &trow_tls::crypto::provider())
     };
     let key = pair(&chain).map_err(|error| {
         let (of, cert, key) = (files.listener, files.cert.display(), files.key.display());

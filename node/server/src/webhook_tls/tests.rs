@@ -244,7 +244,7 @@ fn verify(
     use rustls::client::danger::ServerCertVerifier as _;
     let verifier = rustls::client::WebPkiServerVerifier::builder_with_provider(
         Arc::new(roots(bundle)),
-        Arc::new(default_provider()),
+        Arc::new(trow_tls::crypto::provider()),
     );
     let since = std::time::Duration::from_secs(now.unix_timestamp() as u64);
     let now = rustls::pki_types::UnixTime::since_unix_epoch(since);
@@ -351,7 +351,7 @@ impl Served {
         caller: Option<&Pair>,
         versions: &[&'static rustls::SupportedProtocolVersion],
     ) -> std::io::Result<TlsStream<TcpStream>> {
-        let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()));
+        let builder = ClientConfig::builder_with_provider(Arc::new(trow_tls::crypto::provider()));
         let builder = builder.with_protocol_versions(versions).unwrap();
         let builder = builder.with_root_certificates(roots(bundle));
         let config = match caller {

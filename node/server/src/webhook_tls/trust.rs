@@ -6,7 +6,6 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::ring::default_provider;
 use rustls::server::ParsedCertificate;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use time::OffsetDateTime;
@@ -127,7 +126,7 @@ pub(super) fn of_files(tls: &CertificateFiles) -> Result<Bundle, TrustError> {
 fn is_self_signed(certificate: &CertificateDer<'static>) -> bool {
     let mut roots = RootCertStore::empty();
     let Ok(parsed) = ParsedCertificate::try_from(certificate) else { return false };
-    let algorithms = default_provider().signature_verification_algorithms.all;
+    let algorithms = trow_tls::crypto::provider().signature_verification_algorithms.all;
     roots.add(certificate.clone()).is_ok()
         && verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], UnixTime::now(), algorithms)
             .is_ok()

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::client::ResolvesClientCert;
-use rustls::crypto::ring::default_provider;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::net::TcpStream;
@@ -37,7 +36,8 @@ pub(super) fn identity(chain: Certificates, key: &Path) -> Result<Arc<dyn Resolv
     let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", key.display());
     let key = std::fs::read(key).map_err(|error| wrong(&error))?;
     let key = trow_tls::pem::private_key(&key).map_err(|error| wrong(&error))?;
-    let identity = CertifiedKey::from_der(chain, key, &default_provider()).map_err(|error| wrong(&error))?;
+    let identity =
+        CertifiedKey::from_der(chain, key, &trow_tls::crypto::provider()).map_err(|error| wrong(&error))?;
     Ok(Arc::new(SingleCertAndKey::from(identity)))
 }
 

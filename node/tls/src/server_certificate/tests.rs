@@ -20,7 +20,7 @@ fn usual(change: impl FnOnce(&mut CertificateParams)) -> Made {
     let mut params = CertificateParams::new(vec!["registry.test".to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     change(&mut params);
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     Made { der: params.self_signed(&key).unwrap().der().clone(), key, params }
 }
 
@@ -94,7 +94,7 @@ fn an_authority_vouches_for_servers_and_not_for_other_authorities() {
     let issued = |is_ca: IsCa| {
         let mut params = CertificateParams::new(vec!["registry.test".to_owned()]).unwrap();
         params.is_ca = is_ca;
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let issuer = Issuer::new(authority.params.clone(), &authority.key);
         Made { der: params.signed_by(&key, &issuer).unwrap().der().clone(), key, params }
     };
@@ -122,7 +122,10 @@ fn a_failed_handshake_is_described_by_its_cause() {
         Made { der, key, params }
     };
     let server = || {
-        signed(KeyPair::generate().unwrap(), CertificateParams::new(["registry.test".to_owned()]).unwrap())
+        signed(
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+            CertificateParams::new(["registry.test".to_owned()]).unwrap(),
+        )
     };
     // The verifier rejects the algorithm before it checks the signature, so relabelling SHA-256 is enough.
     let (mut sha512, oid) = (server(), [0x2a, 0x86, 0x48, 0xce, 0x3d, 0x04, 0x03, 0x02]);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use openraft::{OptionalSend, RaftLogReader};
-use redb::{Database, ReadableDatabase};
+use redb::{Database, ReadableDatabase, ReadableTable as _};
 use trow_raft_disk::fatal;
 use trow_raft_types::limits::BATCH_MAX;
 use trow_raft_types::{Planted, Variant};

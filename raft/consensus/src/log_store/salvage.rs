@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
-use redb::{Database, ReadableDatabase as _};
+use redb::{Database, ReadableDatabase as _, ReadableTable as _};
 use trow_raft_disk::database_file::DatabaseFile;
 use trow_raft_disk::reserve::Reserve;
 

@@ -10,7 +10,7 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use trow_raft_disk::checksum::crc32c;
 
 const PAGE: u64 = 4 << 10;
@@ -45,30 +45,30 @@ impl VerifiedBackend {
 }
 
 impl StorageBackend for VerifiedBackend {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.file.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.file.read(offset, out)?;
         let mut pages = self.pages.lock();
         match whole_pages(offset, out).find(|(at, read)| pages.entry(*at).or_insert(*read) != read) {
-            Some((at, _)) => Err(corrupt(at)),
+            Some((at, _)) => Err(corrupt(at).into()),
             None => Ok(()),
         }
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut pages = self.pages.lock();
         pages.split_off(&(len - len % PAGE));
         self.file.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.file.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut pages = self.pages.lock();
         // The first and last pages may be written only partially.
         for byte in [offset, offset + data.len().saturating_sub(1) as u64] {
@@ -78,7 +78,7 @@ impl StorageBackend for VerifiedBackend {
         self.file.write(offset, data)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 }
@@ -87,7 +87,9 @@ impl StorageBackend for VerifiedBackend {
 fn whole_pages(offset: u64, bytes: &[u8]) -> impl Iterator<Item = (u64, u32)> {
     let first = offset.next_multiple_of(PAGE);
     let aligned = bytes.get((first - offset) as usize..).unwrap_or_default();
-    (first..).step_by(PAGE as usize).zip(aligned.chunks_exact(PAGE as usize).map(crc32c))
+    (first..)
+        .step_by(PAGE as usize)
+        .zip(aligned.as_chunks::<{ PAGE as usize }>().0.iter().map(|page| crc32c(page)))
 }
 
 fn corrupt(offset: u64) -> io::Error {

@@ -88,7 +88,7 @@ impl Wal {
         // Write page by page. Otherwise the kernel would cache the pages in larger runs, and process a whole run
         // at each sync.
         (PAGE..SIZE).step_by(PAGE).try_for_each(|at| self.file.write(at as u64, &[0; PAGE]))?;
-        self.file.sync_data()
+        Ok(self.file.sync_data()?)
     }
 
     /// Appends and syncs `record`. Returns `false` if it must be written to the database instead, for example
@@ -129,7 +129,7 @@ impl Wal {
 
     fn write_first_page(&self) -> io::Result<()> {
         let WalMark { secret, turn, .. } = self.mark;
-        self.file.write(0, &frame::encode(secret, turn, 0, &secret.to_be_bytes()))
+        Ok(self.file.write(0, &frame::encode(secret, turn, 0, &secret.to_be_bytes()))?)
     }
 }
 

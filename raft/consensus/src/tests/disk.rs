@@ -4,7 +4,7 @@ use std::io;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use trow_raft_types::Planted;
 
 use crate::log_store::{LogError, LogStore};
@@ -89,37 +89,37 @@ impl File {
 }
 
 impl StorageBackend for File {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.0.0.lock().unwrap().cached.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let image = self.0.0.lock().unwrap();
         out.copy_from_slice(&image.cached[offset as usize..][..out.len()]);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.0.0.lock().unwrap().cached.resize(len as usize, 0);
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.0.0.lock().unwrap().syncs += 1;
         self.0.1.notify_all();
         let waited = self.0.1.wait_timeout_while(self.0.0.lock().unwrap(), LIMIT, |image| image.stuck);
         let (mut image, waited) = waited.unwrap();
         if waited.timed_out() {
-            return Err(io::ErrorKind::TimedOut.into());
+            return Err(BackendError::Io(io::ErrorKind::TimedOut.into()));
         }
         image.durable = image.cached.clone();
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut image = self.0.0.lock().unwrap();
         if image.full {
-            return Err(io::ErrorKind::StorageFull.into());
+            return Err(BackendError::Io(io::ErrorKind::StorageFull.into()));
         }
         image.cached[offset as usize..][..data.len()].copy_from_slice(data);
         Ok(())

@@ -4,7 +4,7 @@ use anyhow::Result;
 use bytes::Bytes;
 use chaos_tests::image::Image;
 use chaos_tests::upstream::Upstream;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use trow_raft_types::Digest;
 

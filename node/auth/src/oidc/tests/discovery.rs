@@ -24,7 +24,7 @@ struct Server {
 
 impl Server {
     async fn start(tls: Option<TlsAcceptor>) -> Server {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        trow_tls::crypto::install();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url =
             format!("http{}://{}", if tls.is_some() { "s" } else { "" }, listener.local_addr().unwrap());
@@ -131,11 +131,14 @@ async fn an_issuer_may_end_in_a_slash_and_redirect() {
 
 #[tokio::test]
 async fn a_private_issuer_is_believed_with_its_ca_alone() {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    trow_tls::crypto::install();
     let [own, other] =
         [(); 2].map(|()| rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap());
     let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).unwrap();
-    let tls = rustls::ServerConfig::builder().with_no_client_auth();
+    let tls = rustls::ServerConfig::builder_with_provider(trow_tls::crypto::provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
     let tls = tls.with_single_cert(vec![own.cert.der().clone()], key).unwrap();
     let server = Server::start(Some(Arc::new(tls).into())).await;
     let with = |ca: Option<String>| OidcProvider { ca, ..issuer(Some(&server.url), None) };

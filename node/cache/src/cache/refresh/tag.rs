@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use tracing::info;
 use trow_api_oci::cooldown::Response;
 use trow_api_oci::upstreams::PullError;

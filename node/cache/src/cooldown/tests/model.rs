@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use trow_api_oci::cooldown::{DAY, millis};
 use trow_api_policy::image_policy::{Labels, Policy};
 
@@ -189,7 +189,7 @@ impl<R: Rules> Model<R> {
             41..44 => self.delete_workload(),
             44..56 => self.pull(tag),
             56..68 => self.admit(namespace, Some(tag), None),
-            68..74 => self.admit(namespace, Some(tag).filter(|_| recent.is_multiple_of(2)), Some(recent)),
+            68..74 => self.admit(namespace, recent.is_multiple_of(2).then_some(tag), Some(recent)),
             74..82 => self.replace_pods(),
             _ => self.pass_time(),
         }

@@ -55,7 +55,7 @@ pub(in super::super) async fn list(
             new.drain(..=found);
             sought = None;
         }
-        verbatim = Some(json).filter(|_| pages == 1 && found.is_none() && sought.is_none());
+        verbatim = (pages == 1 && found.is_none() && sought.is_none()).then_some(json);
         // The tag may have been deleted. In that case, keep all tags that sort after it.
         new.retain(|tag| sought.is_none_or(|after| tag.as_str() > after));
         tags.extend(new);

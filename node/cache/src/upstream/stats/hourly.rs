@@ -23,7 +23,7 @@ impl Hourly {
     pub(super) fn add(&self, now: u64, amount: u64) {
         let hour = now / HOUR;
         let added = |slot| Some(hour << SUM_BITS | sum_in(slot, hour).saturating_add(amount).min(SUM_MAX));
-        let _ = self.slot(hour).fetch_update(Ordering::Relaxed, Ordering::Relaxed, added);
+        let _ = self.slot(hour).try_update(Ordering::Relaxed, Ordering::Relaxed, added);
     }
 
     pub(super) fn sum(&self, now: u64) -> u64 {

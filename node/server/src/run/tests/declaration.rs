@@ -25,7 +25,7 @@ struct Release {
 
 impl Release {
     async fn new(replicas: usize) -> Release {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        trow_tls::crypto::install();
         let api = FakeApi::start().await;
         api.scale(0, replicas as i32);
         Release { api, dir: tempfile::tempdir().unwrap(), places: places(replicas) }

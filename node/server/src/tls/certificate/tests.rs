@@ -25,7 +25,7 @@ struct Made {
 }
 
 fn made() -> Made {
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let cert = CertificateParams::new(vec!["localhost".to_owned()]).unwrap().self_signed(&key).unwrap();
     Made { der: cert.der().clone(), cert: cert.pem(), key: key.serialize_pem() }
 }
@@ -63,7 +63,7 @@ impl Server {
     async fn connect(&self, trusted: &[&Made], alpn: &[&str]) -> std::io::Result<TlsStream<TcpStream>> {
         let mut roots = rustls::RootCertStore::empty();
         trusted.iter().for_each(|made| roots.add(made.der.clone()).unwrap());
-        let provider = Arc::new(default_provider());
+        let provider = Arc::new(trow_tls::crypto::provider());
         let builder =
             rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let mut config = builder.unwrap().with_root_certificates(roots).with_no_client_auth();

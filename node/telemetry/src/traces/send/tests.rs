@@ -93,7 +93,7 @@ async fn collector(protocol: Protocol, tls: Option<TlsAcceptor>) -> (SocketAddr,
 
 fn sender(variables: &[(&str, &str)]) -> Sender {
     // As the program does. The second test finds it installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    trow_tls::crypto::install();
     let of =
         |name: &str| variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned());
     let config = settings::read(None, &of).unwrap();
@@ -130,7 +130,7 @@ async fn spans_arrive_over_tls_if_the_certificate_is_the_one_that_was_named() {
     std::fs::write(&other, another.cert.pem()).unwrap();
     for (speaks, protocol) in [(Protocol::Grpc, "grpc"), (Protocol::Http, "http/protobuf")] {
         let key = rustls_pki_types::PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(trow_tls::crypto::provider());
         let config =
             rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let config =
