@@ -177,3 +177,23 @@ async fn open_pages_update_a_part_that_has_the_focus_and_their_slow_parts_once_a
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_open_image_page_keeps_the_summary_of_its_image_when_the_tag_moves() {
+    scenario("console-demo-moved", SCENARIO_LIMIT, async {
+        let Some(visit) = Visit::start().await? else { return Ok(()) };
+        let (browser, cluster) = (&visit.browser, &visit.cluster);
+        visit.open("images/shop/checkout:pr-427").await?;
+        let before = browser.text(".states").await?;
+        let words = ["tag", "add", "shop/checkout:stable", "shop/checkout:pr-427"];
+        let (code, _, err) = cluster.admin.run(&cluster.nodes[0].client, &words).await?;
+        ensure!(code == 0, "{err}");
+        browser.wait_for("#newer", "This page has changed", STEP).await?;
+        ensure!(browser.text(".states").await? == before);
+        browser.reload().await?;
+        ensure!(browser.text(".states").await? != before);
+        visit.cluster.done();
+        Ok(())
+    })
+    .await;
+}

@@ -11,6 +11,7 @@ mod fixture;
 mod images;
 mod keycloak;
 mod login;
+mod overview;
 mod policy;
 mod replication;
 mod serving;

@@ -84,6 +84,8 @@
     (places.find(isSame) ?? places[0])?.focus({ preventScroll: true });
   }
 
+  const subject = part => part.closest('[data-subject]')?.dataset.subject;
+
   // Only a whole page has the parts that are slow to render.
   function update(page, isWhole) {
     // After midnight, the times that stay need their dates.
@@ -94,8 +96,12 @@
     for (const part of all('[data-live][id]')) {
       const next = page.getElementById(part.id);
       const isEdited = part.contains(document.activeElement) && document.activeElement.matches('input, select, textarea');
-      if (!next && isWhole && part.dataset.live === 'slow') part.remove();
+      if (!next && isWhole && part.dataset.live === 'optional') part.remove();
       if (!next || part.isEqualNode(next)) continue;
+      // After a tag has moved, the rest of the page still describes the previous image.
+      if (subject(part) !== subject(next)) continue;
+      // The slow parts were rendered with or without a quorum, too.
+      if (part.id === 'stale') wholeAt = 0;
       if (isEdited || (!selection.isCollapsed && selection.containsNode(part, true))) isPaused = true;
       else replace(part, next);
     }

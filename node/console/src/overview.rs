@@ -82,7 +82,10 @@ async fn load_if<T: DeserializeOwned>(
 fn health(visit: &PageRequest, status: Option<&Loaded<ClusterStatus>>) -> Markup {
     let (status, verdict) = match status {
         None => {
-            return html! { h1 { (TITLE) } p.lede { "This page covers the repositories that you can pull from." } };
+            return html! {
+                h1 #headline data-live { (TITLE) }
+                p.lede #lede data-live { "This page covers the repositories that you can pull from." }
+            };
         }
         Some(Ok(status)) => (status, status.verdict.clone().unwrap_or_default()),
         Some(Err(why)) => {
@@ -119,7 +122,7 @@ fn as_of(heading: &str, at: u64) -> Markup {
 /// Renders a part. `more` is the link to its own page, with its label.
 fn part(id: &str, heading: impl Render, more: Option<(String, &str)>, content: Markup) -> Markup {
     html! {
-        section.part id=(id) data-live {
+        section.part id=(id) data-live="optional" {
             header { h2 { (heading) } @if let Some((link, label)) = more { a href=(link) { (label) } } }
             (content)
         }

@@ -48,15 +48,19 @@ fn a_promoted_index_arrives_with_its_platforms_and_attachments_and_no_signature_
 }
 
 #[test]
-fn concurrent_promotions_of_one_image_all_succeed() {
+fn concurrent_promotions_of_one_signed_image_all_succeed() {
     let registry = Registry::start();
     let (image, pusher) = (registry.image("team/staging", "rc", "a"), registry.logged_in("pusher"));
+    let signatures = sign(&registry, "team/staging", &image, &["AAAA"]);
     std::thread::scope(|threads| {
         for _ in 0..4 {
             threads.spawn(|| pusher.run("tag add team/staging:rc team/prod:v1").expect(0));
         }
     });
     assert_eq!(registry.digest_of("team/prod:v1").as_deref(), Some(digest(&image)));
+    let [source, target] =
+        ["staging", "prod"].map(|repo| registry.digest_of(&format!("team/{repo}:{signatures}")));
+    assert!(source.is_some() && source == target);
 }
 
 #[test]

@@ -87,7 +87,7 @@ fn the_overview_shows_each_caller_only_the_parts_and_repositories_that_it_may_se
         registry.image(repo, "main", repo);
     }
     let parts =
-        ["images/team/app", "team/**", "hidden/", "id=\"headline\"", "id=\"cache\"", "id=\"denials\""];
+        ["images/team/app", "team/**", "hidden/", "class=\"health ", "id=\"cache\"", "id=\"denials\""];
     for (user, shown) in [("stranger", 0), ("reader", 1), ("pusher", 2), ("viewer", 5), ("ops", 6)] {
         let (status, page) = Session::of(&registry, user).send("GET", "", "");
         assert!(status == 200 && !page.contains("could not be loaded"), "{user}: {page}");

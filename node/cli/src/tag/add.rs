@@ -22,6 +22,9 @@ use crate::import::signatures::{self, Combined};
 use crate::output::note;
 use crate::transfer::concurrently;
 
+/// How often an attachment's tag is written while other clients keep changing it.
+const ATTEMPTS: usize = 5;
+
 /// `trow tag add`.
 #[derive(Debug, Args)]
 pub struct Add {
@@ -69,7 +72,7 @@ impl Add {
         let tagged = block_on(async {
             let Fetched { manifest, bytes, .. } = promotion.fetch(reference).await?;
             let digest = manifest.file.digest;
-            let previous = registry.resolve(&target.repo, &Reference::Tag(tag.clone())).await;
+            let previous = promotion.resolve(tag).await;
             if matches!(previous, Err(Failure::Denied(_))) {
                 // The response to a HEAD request has no body, so it lacks the reason.
                 registry.check_push(&target.repo).await?;
@@ -79,12 +82,15 @@ impl Add {
             if previous != Some(digest)
                 && let Err(failure) = promotion.push(&manifest, bytes, Some((tag, previous))).await
                 // Another client may have made the same change in the meantime.
-                && registry.resolve(&target.repo, &Reference::Tag(tag.clone())).await.ok() != Some(Some(digest))
+                && let current = promotion.resolve(tag).await.unwrap_or(previous)
+                && current != Some(digest)
             {
                 if source.repo != target.repo {
                     note(&format_args!("the image was copied to {}, where it may have no tag", target.repo));
                 }
-                return Err(failure);
+                let changed =
+                    format!("another client has just changed {target}: check it with `trow inspect`");
+                return Err(if current == previous { failure } else { Failure::Failed(changed) });
             }
             Ok(Tagged { target: target.clone(), digest, previous, attachments })
         })?;
@@ -101,6 +107,11 @@ impl Promotion<'_> {
     async fn fetch(&self, reference: &Reference) -> Result<Fetched, Failure> {
         let missing = || Failure::Failed(format!("{} not found", Target::of(self.from, reference.clone())));
         self.registry.manifest(self.from, reference).await?.ok_or_else(missing)
+    }
+
+    /// Returns the digest of a tag in the target repository.
+    async fn resolve(&self, tag: &Tag) -> Result<Option<Digest>, Failure> {
+        self.registry.resolve(self.to, &Reference::Tag(tag.clone())).await
     }
 
     /// Copies an image without its tags, and returns the number of its attachments.
@@ -122,8 +133,20 @@ impl Promotion<'_> {
         Ok((contents.manifests.len() - contents.parts(image).len()) as u64)
     }
 
-    /// Keeps whatever the target repository has under the tag, and adds the source's signatures to a list.
+    /// Starts again if another client changes the tag, as a concurrent promotion of the same image does.
     async fn set_attachment_tag(&self, tag: &Tag, digest: Digest) -> Result<(), Failure> {
+        for _ in 1..ATTEMPTS {
+            let before = self.resolve(tag).await?;
+            let result = self.merge_attachment(tag, digest).await;
+            if result.is_ok() || self.resolve(tag).await.unwrap_or(before) == before {
+                return result;
+            }
+        }
+        self.merge_attachment(tag, digest).await
+    }
+
+    /// Keeps whatever the target repository has under the tag, and adds the source's signatures to a list.
+    async fn merge_attachment(&self, tag: &Tag, digest: Digest) -> Result<(), Failure> {
         let new = self.fetch(&Reference::Digest(digest)).await?;
         let Some(old) = self.registry.manifest(self.to, &Reference::Tag(tag.clone())).await? else {
             return self.push(&new.manifest, new.bytes, Some((tag, None))).await;

@@ -288,3 +288,17 @@ async fn a_fix_for_one_of_two_packages_is_partial_with_and_without_the_filter() 
         "{text}"
     );
 }
+
+#[tokio::test]
+async fn the_fixable_filter_keeps_the_doubts_of_a_search_without_matches() {
+    let node = populated().await;
+    for (mut query, doubt) in [
+        (json!({ "id": "log4shell", "package": "log4shell" }), "nickname"),
+        (json!({ "id": "CVE-2099-1" }), "may not know CVE-2099-1 yet"),
+        (json!({ "package": "absent" }), "does not recognize"),
+    ] {
+        query["fixable"] = true.into();
+        let text = search(&node, "root", query).await.1.sentences(false).join(" ");
+        assert!(text.contains(doubt) && text.contains("without a fix are omitted"), "{text}");
+    }
+}

@@ -311,6 +311,9 @@ impl Coverage {
             ));
         }
         all.extend(self.scope(only_running));
+        all.extend(self.only_fixable.then(|| {
+            "Findings without a fix are omitted, as are packages that have no finding with a fix.".to_owned()
+        }));
         all.extend(self.doubts());
         all
     }
@@ -352,7 +355,7 @@ impl Coverage {
         all.into_iter().flatten()
     }
 
-    /// Describes what the filter omits, or what a search without matches rests on.
+    /// Describes what a search without matches rests on.
     fn doubts(&self) -> Option<String> {
         let database = match self.database {
             Some(date) => format!("The database of {}", clock::timestamp(date)),
@@ -361,10 +364,6 @@ impl Coverage {
         let unlisted =
             "Packages that the scanner does not recognize, such as code that is compiled in, are not found.";
         match (&self.id, &self.package) {
-            _ if self.only_fixable => Some(
-                "Findings without a fix are omitted, as are packages that have no finding with a fix."
-                    .to_owned(),
-            ),
             _ if self.matches > 0 || !self.idle_matches.is_empty() => None,
             (Some(id), Some(package)) if id == package => Some(format!(
                 "{id:?} was searched for as an ID and as part of a package's name, but not as a vulnerability's \
@@ -375,6 +374,7 @@ impl Coverage {
                 "{database} may not know {id} yet, and Trow cannot tell whether it does: also search for the affected \
                  package with `trow vulns --package NAME`."
             )),
+            (None, Some(_)) if self.only_fixable => Some(unlisted.to_owned()),
             (None, Some(package)) => Some(format!(
                 "No name of a package, a source package or its file contains {package:?}. {unlisted}"
             )),

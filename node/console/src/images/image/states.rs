@@ -26,7 +26,7 @@ pub(super) fn all(
 ) -> Markup {
     let (image, cached) = (&detail.image, cached(detail));
     html! {
-        dl.states {
+        dl.states data-subject=(image.digest) {
             div #signature data-live {
                 dt { "Signature" }
                 dd {
@@ -42,7 +42,7 @@ pub(super) fn all(
             @if let Some(summary) = &image.vulnerabilities {
                 div #counts data-live { dt { "Vulnerabilities" } dd { (severity::summary(summary)) } }
             }
-            @if let Some(may_run) = may_run { div #admission data-live="slow" { dt { "Admission" } dd { (may_run) } } }
+            @if let Some(may_run) = may_run { div #admission data-live="optional" { dt { "Admission" } dd { (may_run) } } }
             @if !cached.0.is_empty() { div { dt { "Cache" } dd { (cached) } } }
             @if !detail.nodes.is_empty() || detail.missing > 0 { div { dt { "Replicas" } dd { (replication(detail)) } } }
         }
