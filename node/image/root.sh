@@ -22,9 +22,16 @@ fi
 chmod 755 "$root/usr/bin/trow"
 
 if grep 'not found' <<< "$linked" >&2; then exit 1; fi
-# The first path of a line is where the library belongs.
-mapfile -t linked < <(sed -nE 's|^[^/]*(/[^ ]*).*|\1|p' <<< "$linked")
-(cd "$libraries" && cp -L --parents "${linked[@]/#/.}" "$root")
+# The image has no ld.so.cache and no LD_LIBRARY_PATH, so every library goes beside the C library, where the loader looks.
+system=$(dirname "$(awk '$1 == "libc.so.6" { print $3 }' <<< "$linked")")
+while read -r name _ path _; do
+    if [[ $name == /* ]]; then
+        # The loader, which the program names by its path.
+        install -D "$libraries/$name" "$root$name"
+    elif [[ $path == /* ]]; then
+        install -D "$libraries/$path" "$root$system/$name"
+    fi
+done <<< "$linked"
 
 certificates=/etc/ssl/certs/ca-certificates.crt
 [ -s "$certificates" ] || { echo "$certificates is missing: install ca-certificates" >&2; exit 1; }
