@@ -56,6 +56,8 @@ impl Access {
     pub const AUDIT: Access = Access::Cluster(ClusterPermission::Audit);
     /// Requires the `scan` permission.
     pub const SCAN: Access = Access::Cluster(ClusterPermission::Scan);
+    /// Requires the `replicate` permission.
+    pub const REPLICATE: Access = Access::Cluster(ClusterPermission::Replicate);
     /// Requires the `admin` permission.
     pub const ADMIN: Access = Access::Cluster(ClusterPermission::Admin);
 }

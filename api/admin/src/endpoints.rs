@@ -15,6 +15,7 @@ pub mod policy;
 pub mod replication;
 pub mod repository;
 pub mod scan;
+pub mod secondary;
 pub mod sso;
 pub mod storage;
 pub mod trust_root;

@@ -26,6 +26,7 @@ pub mod recovery;
 pub mod replication;
 pub mod scan;
 pub mod scrub;
+pub mod secondary;
 pub mod sso;
 pub mod status;
 pub mod target;

@@ -9,6 +9,7 @@
 mod ages;
 mod keep;
 pub mod legacy;
+mod merge;
 mod observe;
 mod records;
 mod resolve;

@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 use trow_api_spec::manifest::parse::ParsedManifest;
 use trow_api_spec::{Error, Problem};
 use trow_raft_state::StateError;
-use trow_raft_types::{Digest, Reference, RepoName, Tag};
+use trow_raft_types::{Digest, Reference, Rejection, RepoName, Tag};
 
 use crate::ByteStream;
 
@@ -32,6 +32,12 @@ pub trait Rules: Send + Sync {
 
     /// Returns the progress of the unfinished migrations, if there are any.
     fn progress(&self) -> Result<Option<Progress>, StateError>;
+
+    /// Returns the rejection of pushes and deletions, if this cluster is a secondary.
+    ///
+    /// # Errors
+    /// Fails if the metadata store cannot be read.
+    fn secondary_rejection(&self) -> Result<Option<Rejection>, StateError>;
 
     /// Fails if a deletion would have no effect, or a later copy could undo it. The error is a message for the client.
     fn prepare_deletion<'a>(
@@ -146,6 +152,14 @@ impl Migrations {
 
     pub(crate) fn progress(&self) -> Result<Option<Progress>, StateError> {
         self.0.as_ref().map_or(Ok(None), |rules| rules.progress())
+    }
+
+    /// See [`Rules::secondary_rejection`].
+    ///
+    /// # Errors
+    /// Fails if the metadata store cannot be read.
+    pub fn secondary_rejection(&self) -> Result<Option<Rejection>, StateError> {
+        self.0.as_ref().map_or(Ok(None), |rules| rules.secondary_rejection())
     }
 
     /// See [`Rules::prepare_deletion`].

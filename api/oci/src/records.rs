@@ -9,7 +9,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trow_raft_consensus::{Metadata, ProposeError, Unconfirmed};
 use trow_raft_state::{RecordRow, StateError, View};
-use trow_raft_types::{Command, Outcome, RecordAudit, RecordChange, RecordKind, Rejection};
+use trow_raft_types::{
+    Command, Outcome, RecordAudit, RecordChange, RecordKind, RecordName, Rejection, Sharing,
+};
 
 /// How long an update waits for a quorum to confirm its read.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -116,18 +118,25 @@ pub enum UpdateError {
 /// the meantime. Returns the plan's result and the log index of the change, or 0 if there was none.
 ///
 /// # Errors
-/// Returns the error of `plan`, or the reason why its changes were not committed.
+/// Returns the error of `plan`, or the reason why its changes were not committed. A secondary rejects changes to the
+/// kinds that it copies from its primary.
 pub async fn update<T, E: From<UpdateError>>(
     metadata: &Metadata,
     actor: &str,
     mut plan: impl FnMut(&View) -> Result<Update<T>, E>,
 ) -> Result<(T, u64), E> {
     for _ in 0..ATTEMPTS_MAX {
-        let Update { changes, audit, result } =
-            plan(&metadata.read(READ_TIMEOUT).await.map_err(UpdateError::from)?)?;
+        let view = metadata.read(READ_TIMEOUT).await.map_err(UpdateError::from)?;
+        let Update { changes, audit, result } = plan(&view)?;
         if changes.is_empty() {
             return Ok((result, 0));
         }
+        if changes.iter().any(is_copied_from_primary)
+            && let Some(rejection) = view.secondary_rejection().map_err(UpdateError::from)?
+        {
+            return Err(UpdateError::from(rejection).into());
+        }
+        drop(view);
         let applied = metadata
             .propose(actor, Command::ChangeRecords { changes, audit })
             .await
@@ -139,4 +148,8 @@ pub async fn update<T, E: From<UpdateError>>(
         }
     }
     Err(UpdateError::from(Rejection::StaleBase).into())
+}
+
+fn is_copied_from_primary(change: &RecordChange) -> bool {
+    RecordName::parse(&change.kind).is_some_and(|name| name.sharing() == Sharing::Copied)
 }

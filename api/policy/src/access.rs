@@ -71,6 +71,8 @@ pub enum ClusterPermission {
     Audit,
     /// Pull every image, and submit the results of vulnerability scans.
     Scan,
+    /// Pull every pushed image, and read the policies and accounts with the hashes of their secrets, as a secondary does.
+    Replicate,
     /// All permissions, including those on every repository.
     Admin,
 }
@@ -134,9 +136,9 @@ impl AccessPolicy {
         self.issuers.iter().find_map(|issuer| Some((issuer, issuer.login.as_ref()?)))
     }
 
-    /// Returns whether any rule names the permission `scan`.
-    pub fn grants_scan(&self) -> bool {
-        self.rules.iter().any(|rule| rule.cluster.contains(&ClusterPermission::Scan))
+    /// Returns whether any rule names this permission.
+    pub fn grants(&self, permission: ClusterPermission) -> bool {
+        self.rules.iter().any(|rule| rule.cluster.contains(&permission))
     }
 
     /// Returns whether any rule grants `manage`.
@@ -169,10 +171,11 @@ impl Verb {
 
 impl ClusterPermission {
     /// All cluster permissions, with their names in a policy.
-    pub const ALL: [(&str, ClusterPermission); 4] = [
+    pub const ALL: [(&str, ClusterPermission); 5] = [
         ("view", ClusterPermission::View),
         ("audit", ClusterPermission::Audit),
         ("scan", ClusterPermission::Scan),
+        ("replicate", ClusterPermission::Replicate),
         ("admin", ClusterPermission::Admin),
     ];
 }

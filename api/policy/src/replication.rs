@@ -1,4 +1,4 @@
-//! The replication policy: rules that copy images from other registries.
+//! The replication policy: rules that copy images from and to other registries.
 //!
 //! The policy is one YAML document, described in `docs/reference/replication-policy.md`.
 
@@ -14,7 +14,8 @@ use trow_api_spec::natural;
 use trow_api_spec::pattern::{Pattern, wildcard_match};
 use trow_raft_state::replication::RuleRow;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::replication::{LocalState, RuleSpec};
+use trow_raft_types::command::{REPLICATION_LEVEL, SECONDARY_LEVEL};
+use trow_raft_types::replication::{LocalState, PUSH_PREFIX, RuleSpec};
 use trow_raft_types::{Digest, RepoName, Tag};
 
 use crate::Syntax;
@@ -29,7 +30,7 @@ pub struct ReplicationPolicy {
     pub warnings: Vec<String>,
 }
 
-/// A rule that copies repositories from one remote.
+/// A rule that copies repositories from or to one remote.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rule {
     /// The rule's name.
@@ -38,12 +39,16 @@ pub struct Rule {
     pub mode: Mode,
     /// The name of the remote, as in the nodes' settings.
     pub remote: String,
+    /// Whether the remote is the target, and this registry the source. Such a rule covers no repository.
+    pub is_push: bool,
     /// The time between the end of one pass and the start of the next.
     pub every: Duration,
     /// The lag above which an alert fires.
     pub max_lag: Duration,
     /// Whether the rule copies nothing for now.
     pub is_paused: bool,
+    /// The number of tags and manifests above which one pass of a secondary deletes nothing.
+    pub max_deletes: usize,
     /// Patterns of the source's repository names.
     repos: Vec<Pattern>,
     may_read_catalog: bool,
@@ -59,6 +64,8 @@ pub enum Mode {
     Copy,
     /// Also serves from the source what has not been copied yet.
     Migrate,
+    /// Makes this cluster a read-only copy of another Trow cluster.
+    Secondary,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -100,6 +107,7 @@ impl Mode {
         match self {
             Mode::Copy => "copy",
             Mode::Migrate => "migrate",
+            Mode::Secondary => "secondary",
         }
     }
 }
@@ -129,6 +137,17 @@ impl ReplicationPolicy {
             .map_err(|_| StateError::Row { table: "replication" })
     }
 
+    /// Returns the first rule with `mode: secondary`, even if it is finished.
+    pub fn secondary(&self) -> Option<&Rule> {
+        self.rules.iter().find(|rule| rule.mode == Mode::Secondary)
+    }
+
+    /// Returns the feature level from which every node can parse the policy.
+    pub fn level(&self) -> u32 {
+        let is_new = |rule: &Rule| rule.is_push || rule.mode == Mode::Secondary;
+        if self.rules.iter().any(is_new) { SECONDARY_LEVEL } else { REPLICATION_LEVEL }
+    }
+
     /// Returns the rule with this name.
     pub fn rule(&self, name: &str) -> Option<&Rule> {
         self.rules.iter().find(|rule| rule.name == name)
@@ -151,7 +170,12 @@ impl ReplicationPolicy {
 impl Rule {
     /// Returns the part of the rule that the metadata store records.
     pub fn spec(&self) -> RuleSpec {
-        let identity = [self.mode.as_str(), &self.remote, &self.prefix.0, &self.prefix.1].join(" ");
+        let (Rule { remote, .. }, (source, target)) = (self, &self.prefix);
+        // No remote has a colon in its name, so a rule that pushes shares nothing with those that pull.
+        let identity = match self.is_push {
+            true => format!("{PUSH_PREFIX}to:{remote} {source} {target}"),
+            false => format!("{} {remote} {source} {target}", self.mode.as_str()),
+        };
         RuleSpec { name: self.name.clone(), identity }
     }
 
@@ -161,7 +185,8 @@ impl Rule {
             && replace_prefix(source, &self.prefix.0, "").is_some()
     }
 
-    /// Returns the local name of a repository that the rule selects, unless that name is invalid.
+    /// Returns the target's name for a repository that the rule selects, unless that name is invalid. Unless the rule
+    /// pushes, this is the local name.
     pub fn local_name(&self, source: &str) -> Option<RepoName> {
         let name = replace_prefix(source, &self.prefix.0, &self.prefix.1).filter(|_| self.selects(source))?;
         name.parse().ok()
@@ -170,7 +195,7 @@ impl Rule {
     /// Returns the source's name for a local repository, if the rule covers it.
     pub fn source_name(&self, local: &RepoName) -> Option<RepoName> {
         let name = replace_prefix(local.as_str(), &self.prefix.1, &self.prefix.0)?;
-        name.parse().ok().filter(|_| self.selects(&name))
+        name.parse().ok().filter(|_| !self.is_push && self.selects(&name))
     }
 
     /// Returns the patterns as written.
@@ -207,7 +232,7 @@ impl Rule {
     /// Returns whether both rules would copy a local repository from the same place.
     pub fn has_same_source(&self, other: &Rule, local: &RepoName) -> bool {
         let source = |rule: &Rule| replace_prefix(local.as_str(), &rule.prefix.1, &rule.prefix.0);
-        self.remote == other.remote && source(self) == source(other)
+        !self.is_push && !other.is_push && self.remote == other.remote && source(self) == source(other)
     }
 
     /// Splits a repository's tags into the selected ones, and attachments that are copied only with their subject.

@@ -19,13 +19,13 @@ use trow_api_oci::records::Record as _;
 use trow_api_policy::access::changes::AccessChanges;
 use trow_api_policy::access::check::{Accounts, Validator};
 use trow_api_policy::access::oidc::ProviderProblem;
-use trow_api_policy::access::{AccessPolicy, AccessRules, Caller, Permissions};
+use trow_api_policy::access::{AccessPolicy, AccessRules, Caller, ClusterPermission, Permissions};
 use trow_api_policy::declaration::PolicyName;
 use trow_api_policy::image_policy::{Invalid, LENGTH_MAX};
 use trow_api_spec::Prefixes;
 use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::{PolicyKind, StateError, View};
-use trow_raft_types::command::{ACCESS_LEVEL, CREDENTIALS_LEVEL, RECORDS_LEVEL, SCAN_LEVEL};
+use trow_raft_types::command::{ACCESS_LEVEL, CREDENTIALS_LEVEL, RECORDS_LEVEL, SCAN_LEVEL, SECONDARY_LEVEL};
 use trow_raft_types::{Applied, Command, Outcome, Rejection};
 
 use super::error::AdminError;
@@ -138,16 +138,10 @@ impl Validated {
     }
 }
 
-/// Validates a policy that `caller` wants to set, against the `future` accounts or the current ones.
-pub(crate) async fn validate(
-    auth: &Auth,
-    prefixes: &Prefixes,
-    caller: &Permissions,
-    text: &str,
-    future: Option<Accounts>,
-) -> Result<Validated, AdminError> {
-    let (metadata, limits, text) = (&auth.parts().metadata, auth.parts().rules.limits(), text.to_owned());
+/// Parses a policy, and fails unless every member can parse it too.
+pub(crate) async fn parse_supported(metadata: &Metadata, text: &str) -> Result<AccessPolicy, AdminError> {
     metadata.check_level(ACCESS_LEVEL)?;
+    let text = text.to_owned();
     let (document, text) = blocking(move || (AccessPolicy::parse(&text), text)).await;
     let document = document.map_err(AdminError::Policy)?;
     super::syntax::check(metadata, "access policy", |syntax| super::syntax::access_policy(&text, syntax))?;
@@ -158,10 +152,16 @@ pub(crate) async fn validate(
             ))
         })?;
     }
-    if document.grants_scan() {
-        metadata.check_level(SCAN_LEVEL).map_err(|error| {
-            AdminError::Conflict(format!("the access policy was not set, because it has `scan`: {error}"))
-        })?;
+    for (permission, level) in
+        [(ClusterPermission::Scan, SCAN_LEVEL), (ClusterPermission::Replicate, SECONDARY_LEVEL)]
+    {
+        if document.grants(permission) {
+            metadata.check_level(level).map_err(|error| {
+                AdminError::Conflict(format!(
+                    "the access policy was not set, because it has `{permission}`: {error}"
+                ))
+            })?;
+        }
     }
     if document.names_scoped_robots() {
         metadata.check_level(CREDENTIALS_LEVEL).map_err(|error| {
@@ -170,6 +170,19 @@ pub(crate) async fn validate(
             ))
         })?;
     }
+    Ok(document)
+}
+
+/// Validates a policy that `caller` wants to set, against the `future` accounts or the current ones.
+pub(crate) async fn validate(
+    auth: &Auth,
+    prefixes: &Prefixes,
+    caller: &Permissions,
+    text: &str,
+    future: Option<Accounts>,
+) -> Result<Validated, AdminError> {
+    let (metadata, limits) = (&auth.parts().metadata, auth.parts().rules.limits());
+    let document = parse_supported(metadata, text).await?;
     let view = metadata.read(READ_BEFORE_WRITE_TIMEOUT).await?;
     let current = view.access()?;
     let (old, is_admin, reader) = (auth.parts().rules.get()?, caller.is_admin(), auth.clone());

@@ -33,6 +33,7 @@ use trow_replication::Replication;
 
 pub use chart::initial_commands;
 pub(crate) use chart::{has_replaced_placeholder, wait_for_first_attempt};
+pub(crate) use robots::common_part;
 pub use status::DeclarationHealth;
 pub(crate) use status::DeclarationStatus;
 

@@ -99,6 +99,7 @@ impl From<GcError> for AdminError {
             GcError::State(error) => error.into(),
             GcError::Propose(error) => error.into(),
             GcError::Paused(_) => AdminError::Conflict(error.to_string()),
+            GcError::Rejected(why @ Rejection::Secondary { .. }) => why.into(),
             GcError::Rejected(why) => AdminError::Conflict(format!(
                 "conflict with a concurrent change ({why}): check the current state and try again"
             )),

@@ -37,6 +37,7 @@ mod router;
 mod routes;
 pub mod scan;
 mod scrub;
+pub mod secondary;
 mod sso;
 mod stats;
 pub mod status;

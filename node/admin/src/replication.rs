@@ -6,10 +6,11 @@ use axum::body::Body;
 use futures::StreamExt as _;
 use trow_api_admin::endpoints::replication::{
     ApproveRule, CheckReplicationPolicy, DismissItem, FinishRule, GetReplicationHistory,
-    GetReplicationPolicy, GetReplicationStatus, RunRule, SetReplicationPolicy, VerifyRule,
+    GetReplicationPolicy, GetReplicationStatus, ListLosses, RunRule, SetReplicationPolicy, VerifyRule,
 };
 use trow_api_admin::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse};
 use trow_api_admin::types::replication::{ReplicationStatus, RunResponse};
+use trow_api_admin::types::secondary::Losses;
 use trow_api_admin::types::target::Target;
 use trow_api_policy::declaration::PolicyName;
 use trow_api_policy::image_policy::LENGTH_MAX;
@@ -24,11 +25,12 @@ use super::metadata::{Committed, read_or_stale};
 use super::request::{self, Request};
 use super::revisions;
 use super::router::Scope;
+use super::secondary::Site;
 
 /// The number of failures in the status of all rules, and of a single one.
 const FAILURES_MAX: (usize, usize) = (10, 1000);
 
-pub(crate) fn routes(routes: &mut Scope<'_, Replication>) {
+pub(crate) fn routes(routes: &mut Scope<'_, Site>) {
     routes.add(get);
     routes.add(history);
     routes.add(set);
@@ -36,16 +38,17 @@ pub(crate) fn routes(routes: &mut Scope<'_, Replication>) {
     routes.add(status);
     routes.add(run);
     routes.add(verify);
+    routes.add(losses);
     routes.add(approve);
     routes.add(dismiss);
     routes.add(finish);
 }
 
-async fn get(r: Request<GetReplicationPolicy, Replication>) -> Result<PolicyResponse, AdminError> {
+async fn get(r: Request<GetReplicationPolicy, Site>) -> Result<PolicyResponse, AdminError> {
     revisions::get(&r.metadata, PolicyName::Replication, r.parameters()?.revision, current(&r.metadata)).await
 }
 
-async fn history(r: Request<GetReplicationHistory, Replication>) -> Result<PolicyHistory, AdminError> {
+async fn history(r: Request<GetReplicationHistory, Site>) -> Result<PolicyHistory, AdminError> {
     revisions::history(&r.metadata, PolicyKind::Replication).await
 }
 
@@ -64,24 +67,26 @@ async fn current(metadata: &Metadata) -> Result<PolicyResponse, AdminError> {
     })
 }
 
-async fn check(r: Request<CheckReplicationPolicy, Replication>) -> Result<PolicyCheck, AdminError> {
+async fn check(r: Request<CheckReplicationPolicy, Site>) -> Result<PolicyCheck, AdminError> {
     let text = request::text(r.body(), "a replication policy", LENGTH_MAX).await?;
     let policy = ReplicationPolicy::parse(&text).map_err(AdminError::Policy)?;
-    Ok(PolicyCheck { warnings: r.state.check_policy(policy, None).await?, ..PolicyCheck::default() })
+    Ok(PolicyCheck {
+        warnings: r.state.replication().check_policy(policy, None).await?,
+        ..PolicyCheck::default()
+    })
 }
 
-async fn set(
-    r: Request<SetReplicationPolicy, Replication>,
-) -> Result<Committed<SetPolicyResponse>, AdminError> {
+async fn set(r: Request<SetReplicationPolicy, Site>) -> Result<Committed<SetPolicyResponse>, AdminError> {
     let (query, text) = (r.parameters()?, request::text(r.body(), "a replication policy", LENGTH_MAX).await?);
     let manual = ManualChange::check(&r, PolicyName::Replication, query.is_override)?;
     let policy = ReplicationPolicy::parse(&text).map_err(AdminError::Policy)?;
     if query.is_override {
         // A rejected policy must not leave an override behind.
-        r.state.check_policy(policy.clone(), None).await?;
+        r.state.replication().check_policy(policy.clone(), None).await?;
     }
     let drift = manual.record(&r, query.revision, &text).await?;
-    let (index, mut warnings) = r.state.set_policy(r.actor(), (policy, text), query.revision).await?;
+    let (index, mut warnings) =
+        r.state.replication().set_policy(r.actor(), (policy, text), query.revision).await?;
     warnings.extend(drift);
     Ok(Committed {
         body: SetPolicyResponse { revision: index, converted: false, warnings, log_id: index },
@@ -89,7 +94,7 @@ async fn set(
     })
 }
 
-async fn status(r: Request<GetReplicationStatus, Replication>) -> Result<ReplicationStatus, AdminError> {
+async fn status(r: Request<GetReplicationStatus, Site>) -> Result<ReplicationStatus, AdminError> {
     let (rule, (view, stale)) = (r.parameters()?.rule, read_or_stale(&r.metadata).await);
     let (only, failures) = (rule.clone(), if rule.is_some() { FAILURES_MAX.1 } else { FAILURES_MAX.0 });
     let status = blocking(move || trow_replication::status(&view, only.as_deref(), failures)).await?;
@@ -99,7 +104,7 @@ async fn status(r: Request<GetReplicationStatus, Replication>) -> Result<Replica
     }
 }
 
-async fn verify(r: Request<VerifyRule, Replication>) -> Result<Body, AdminError> {
+async fn verify(r: Request<VerifyRule, Site>) -> Result<Body, AdminError> {
     let (rule, text) =
         (r.parameters()?.rule, request::text(r.body(), "a replication policy", LENGTH_MAX).await?);
     let policy = (!text.is_empty())
@@ -107,28 +112,31 @@ async fn verify(r: Request<VerifyRule, Replication>) -> Result<Body, AdminError>
         .transpose()
         .map_err(AdminError::Policy)?;
     let line = |event| Ok::<_, Infallible>(serde_json::to_string(&event).unwrap_or_default() + "\n");
-    Ok(Body::from_stream(r.state.verify(&rule, policy).await?.map(line)))
+    Ok(Body::from_stream(r.state.replication().verify(&rule, policy, r.state.clone()).await?.map(line)))
 }
 
-async fn run(r: Request<RunRule, Replication>) -> Result<RunResponse, AdminError> {
+async fn run(r: Request<RunRule, Site>) -> Result<RunResponse, AdminError> {
     let rule = r.parameters()?.rule;
     let names = r.json().await?.names;
-    r.audited(("replication", "run"), r.state.run_rule(r.actor(), &rule, &names)).await
+    r.audited(("replication", "run"), r.state.replication().run_rule(r.actor(), &rule, &names)).await
 }
 
-async fn approve(r: Request<ApproveRule, Replication>) -> Result<(), AdminError> {
-    let ApproveRule { rule, image } = r.parameters()?;
-    Ok(r.state.approve(r.actor(), &rule, image.as_deref()).await?)
+async fn losses(r: Request<ListLosses, Site>) -> Result<Losses, AdminError> {
+    Ok(r.state.replication().losses(&r.parameters()?.rule, &*r.state).await?)
 }
 
-async fn dismiss(r: Request<DismissItem, Replication>) -> Result<(), AdminError> {
+async fn approve(r: Request<ApproveRule, Site>) -> Result<(), AdminError> {
+    Ok(r.state.replication().approve(r.actor(), &r.parameters()?, &*r.state).await?)
+}
+
+async fn dismiss(r: Request<DismissItem, Site>) -> Result<(), AdminError> {
     let DismissItem { rule, name } = r.parameters()?;
-    Ok(r.state.dismiss(r.actor(), &rule, &name).await?)
+    Ok(r.state.replication().dismiss(r.actor(), &rule, &name).await?)
 }
 
-async fn finish(r: Request<FinishRule, Replication>) -> Result<(), AdminError> {
+async fn finish(r: Request<FinishRule, Site>) -> Result<(), AdminError> {
     let FinishRule { rule, revision } = r.parameters()?;
-    Ok(r.state.finish(r.actor(), &rule, revision).await?)
+    Ok(r.state.replication().finish(r.actor(), &rule, revision, &*r.state).await?)
 }
 
 /// Rejects a deletion that a rule could undo.

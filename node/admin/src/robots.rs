@@ -36,6 +36,7 @@ use super::metadata::{
 use super::request::{Request, parsed};
 use super::router::Scope;
 use crate::metadata::Committed;
+use crate::secondary::check_primary;
 
 /// A robot account name without its prefix. The prefix is optional when parsing.
 pub(super) struct RobotName(String);
@@ -206,6 +207,7 @@ async fn put(
     secret: String,
 ) -> Result<Committed<RobotSecretResponse>, AdminError> {
     let metadata = &auth.parts().metadata;
+    check_primary(&metadata.local())?;
     let shown = document(&metadata.local(), auth, &name, &robot)?;
     let applied = metadata.propose(actor, Command::PutRobot { name: name.clone(), base, robot }).await?;
     if let Outcome::Rejected(Rejection::RevisionDiffers { .. }) = applied.outcome {

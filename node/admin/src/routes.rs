@@ -9,7 +9,6 @@ use trow_api_spec::Prefixes;
 use trow_blobs::ClusterBlobs;
 use trow_blobs::scrub::peers::ClusterScrub;
 use trow_cache::cooldown::Cooldowns;
-use trow_replication::Replication;
 
 use super::error::AdminError;
 use super::images::{Images, gc, retention};
@@ -18,8 +17,8 @@ use super::router::Routes;
 use super::survey::Members;
 use super::{
     access, apply, audit, backup, blob, browse, cache, cooldown, health, lost, members, partitions, policy,
-    recovery, replication, robots, scan, scrub, sso, status, tokens, trust_roots, upgrade, usage, warm,
-    webhook,
+    recovery, replication, robots, scan, scrub, secondary, sso, status, tokens, trust_roots, upgrade, usage,
+    warm, webhook,
 };
 
 /// The state of each area. A handler receives only its own area's state.
@@ -43,7 +42,7 @@ pub struct Admin {
     pub usage: Arc<usage::Usage>,
     pub gc: Arc<gc::Gc>,
     pub scrub: Arc<ClusterScrub>,
-    pub replication: Arc<Replication>,
+    pub site: Arc<secondary::Site>,
     pub backups: Arc<backup::Backups>,
     pub recovery: Arc<recovery::Recovery>,
 }
@@ -105,7 +104,8 @@ fn all(admin: Option<&Admin>) -> Routes {
     routes.scope(stateless(), lost::routes);
 
     routes.tag("Replication and migration");
-    routes.scope(admin.map(|admin| admin.replication.clone()), replication::routes);
+    routes.scope(admin.map(|admin| admin.site.clone()), replication::routes);
+    routes.scope(admin.map(|admin| Arc::new(admin.site.replication().clone())), secondary::routes);
 
     routes.tag("Backup and recovery");
     routes.scope(admin.map(|admin| admin.backups.clone()), backup::routes);

@@ -5,6 +5,8 @@
 mod refresh;
 mod status;
 
+pub(crate) use refresh::StoredTuf;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +31,6 @@ use super::error::AdminError;
 use super::metadata::{Committed, propagate, read_or_stale};
 use super::request::{self, Request};
 use super::router::Scope;
-use refresh::StoredTuf;
 
 /// The maximum number of roots that are not built in.
 pub(crate) const OWN_MAX: usize = StoredRoot::KIND.limit as usize - BUILT_IN.len();

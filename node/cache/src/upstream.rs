@@ -35,6 +35,7 @@ mod registry;
 mod release_date;
 mod reload;
 pub mod remote;
+mod request_body;
 mod settings;
 mod shared;
 pub mod stats;

@@ -1,5 +1,6 @@
 //! `trow replication`: rules that copy or migrate images from other registries.
 
+mod secondary;
 mod status;
 mod verify;
 
@@ -14,7 +15,7 @@ use trow_api_admin::endpoints::replication::{
 };
 use trow_api_admin::policy_kind;
 use trow_api_admin::text::pluralize;
-use trow_api_admin::types::replication::{RUN_NAMES_MAX, RunRequest};
+use trow_api_admin::types::replication::{Phase, RUN_NAMES_MAX, RunRequest};
 use trow_api_policy::replication::ReplicationPolicy;
 
 use super::client::block_on;
@@ -78,11 +79,17 @@ pub enum Replication {
         common: Common,
     },
     /// Release a held rule, or replace one local image with the source's
+    #[command(
+        after_help = "For a secondary rule, this lists what only this site has, and exits with 1 if there is anything."
+    )]
     Approve {
         /// Name of the rule
         rule: String,
         /// REPO:TAG or REPO@DIGEST to copy, even if it was changed or deleted here or is immutable
         image: Option<String>,
+        /// Start a secondary rule although it deletes what only this site has
+        #[arg(long, conflicts_with = "image")]
+        force: bool,
         #[command(flatten)]
         common: Common,
     },
@@ -94,6 +101,16 @@ pub enum Replication {
         /// REPO, REPO:TAG or REPO@DIGEST, as shown by `trow replication status`
         #[arg(required = true)]
         names: Vec<String>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Make a secondary accept changes, without contacting its primary
+    #[command(
+        after_help = "Changes within the lag are missing. If the primary works, use `finish`, which loses nothing."
+    )]
+    Promote {
+        /// Name of the secondary rule
+        rule: String,
         #[command(flatten)]
         common: Common,
     },
@@ -126,15 +143,30 @@ impl Replication {
                 let policy = file.map(|file| read_valid_policy(&file, &common)).transpose()?;
                 verify::verify(&rule, policy.map(|file| file.text).unwrap_or_default(), &common)
             }
-            Replication::Approve { rule, image, common } => {
-                common.call(ApproveRule { rule: rule.clone(), image: image.clone() })?;
+            Replication::Approve { rule, image, force, common } => {
+                if image.is_none()
+                    && let Some(status) =
+                        secondary::status(&rule, &common)?.filter(|it| it.phase == Phase::Held)
+                {
+                    return secondary::approve(&status, force, &common);
+                }
+                common.call(ApproveRule { rule: rule.clone(), image: image.clone(), discard: None })?;
                 common.print(&json!({ "rule": rule, "image": image }), |_| match &image {
                     Some(image) => format!("Queued {image}. The source's image replaces the local one."),
                     None => format!("The rule {rule} continues."),
                 })
             }
             Replication::Dismiss { rule, names, common } => dismiss(&rule, &names, &common),
-            Replication::Finish { rule, force, common } => verify::finish(&rule, force, &common),
+            Replication::Promote { rule, common } => match secondary::status(&rule, &common)? {
+                Some(status) => secondary::promote(&status, &common),
+                None => Err(Failure::Failed(format!(
+                    "{rule} is no secondary rule: see `trow replication status`"
+                ))),
+            },
+            Replication::Finish { rule, force, common } => match secondary::status(&rule, &common)? {
+                Some(status) if force => secondary::promote(&status, &common),
+                status => verify::finish(&rule, force, status.is_some(), &common),
+            },
         }
     }
 }

@@ -86,6 +86,7 @@ fn of_cluster(right: ClusterPermission, rule: &str) -> PermissionRow {
         ClusterPermission::View => ("view", "cluster status, cache, storage and policy"),
         ClusterPermission::Audit => ("read", "audit log"),
         ClusterPermission::Scan => ("scan", "all repositories"),
+        ClusterPermission::Replicate => ("replicate", "all pushed images, policies and accounts"),
         ClusterPermission::Admin => ("admin", "the cluster and all repositories"),
     };
     PermissionRow { what: what.to_owned(), place: html! { (place) }, rule: rule.to_owned() }

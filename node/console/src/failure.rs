@@ -81,6 +81,7 @@ fn permission_denied_page(visit: &PageRequest, right: ClusterPermission) -> Page
         ClusterPermission::View => "view the cluster",
         ClusterPermission::Audit => "read the audit log",
         ClusterPermission::Scan => "submit scan results",
+        ClusterPermission::Replicate => "replicate the registry",
         ClusterPermission::Admin => "administer the cluster",
     };
     let main = html! {

@@ -43,8 +43,11 @@ pub(crate) async fn copy(repo: &Repo, digest: Digest, size: u64) -> Result<Optio
         }
     }
     let _permit = if size > SMALL_BLOB_MAX { Some(repo.rule.downloads.acquire().await) } else { None };
-    let quota = cx.quotas.check_upload(&cx.metadata, None, &repo.local, size).await;
-    quota.map_err(|error| CopyError::Rejected(error.message().to_owned()))?;
+    // The primary has enforced the quotas.
+    if !repo.rule.is_secondary() {
+        let quota = cx.quotas.check_upload(&cx.metadata, None, &repo.local, size).await;
+        quota.map_err(|error| CopyError::Rejected(error.message().to_owned()))?;
+    }
     let Some(body) = repo.remote()?.blob(&repo.source, &digest, 0).await? else { return Ok(None) };
     body.size.map_or(Ok(()), check_size)?;
     upload(Download { repo: repo.clone(), digest, size, offset: 0, body: Some(body) }).await?;

@@ -22,6 +22,7 @@ use trow_raft_types::{Digest, RepoName, Tag};
 use crate::error::CopyError;
 use crate::metrics::RelayCounters;
 use crate::repository::RecentTags;
+use crate::secondary::inventory::Hashes;
 
 /// The number of large blobs that a rule downloads at a time.
 pub(crate) const DOWNLOADS: usize = 8;
@@ -64,6 +65,7 @@ pub(crate) struct Context {
     pub(crate) relayed: RelayCounters,
     /// Limits the downloads that pushes are waiting for.
     pub(crate) push_downloads: Arc<Semaphore>,
+    pub(crate) hashes: Hashes,
     resolver: RepositoryResolver,
     /// The parsed policy and its revision.
     policy: Mutex<(u64, Arc<ReplicationPolicy>)>,
@@ -117,6 +119,7 @@ impl Context {
             relayed: RelayCounters::default(),
             push_downloads: Arc::new(Semaphore::new(DOWNLOADS)),
             resolver: RepositoryResolver::new(&[], &prefixes),
+            hashes: Hashes::default(),
             policy: Mutex::default(),
             blob_locks: Mutex::default(),
         }

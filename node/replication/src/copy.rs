@@ -24,6 +24,7 @@ use crate::blob;
 use crate::context::DOWNLOADS;
 use crate::error::CopyError;
 use crate::repository::{DEPTH_MAX, Repo, not_served, twice};
+pub(crate) use attachments::tags as attachment_tags;
 
 /// The maximum number of manifests in one image, with its attachments.
 const MANIFESTS_MAX: usize = 10_000;
@@ -362,7 +363,7 @@ impl Job<'_> {
 }
 
 /// Copies a manifest's blobs, and those of its foreign layers that the source has. Returns the bytes downloaded.
-async fn copy_blobs(
+pub(crate) async fn copy_blobs(
     repo: &Repo,
     ParsedManifest { manifest, sizes }: &ParsedManifest,
 ) -> Result<u64, CopyError> {

@@ -43,7 +43,11 @@ pub(crate) async fn prepare(
 async fn start_recording(cx: &Arc<Context>, repo: &RepoName) -> Result<(), CopyError> {
     let Some((Repo { rule, .. }, _)) = Repo::owned(cx, repo)? else { return Ok(()) };
     let is_new = cx.metadata.local().rule_repo(rule.id, repo)? == Default::default();
-    if !is_new || !cx.metadata.local().repo_exists(repo)? || cx.metadata.check_level(DISMISS_LEVEL).is_err() {
+    if !is_new
+        || rule.is_secondary()
+        || !cx.metadata.local().repo_exists(repo)?
+        || cx.metadata.check_level(DISMISS_LEVEL).is_err()
+    {
         return Ok(());
     }
     rule.commit(RuleStep::Cover(repo.clone())).await

@@ -22,6 +22,11 @@ impl Replication {
     pub async fn dismiss(&self, actor: &str, name: &str, target: &str) -> Result<(), RequestError> {
         self.0.metadata.check_level(DISMISS_LEVEL)?;
         let rule = self.unfinished_rule(name).await?;
+        if rule.is_secondary() {
+            return Err(RequestError::Conflict(
+                "a secondary has nothing to dismiss: delete the image at the primary, and the next pass gives it up".to_owned(),
+            ));
+        }
         let item = work_item(&rule, target, false)?;
         let repo = Repo::new(&rule, &item.repo)?;
         let repo = repo.ok_or_else(|| RequestError::Conflict(CopyError::Stale.to_string()))?;

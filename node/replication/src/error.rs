@@ -8,7 +8,7 @@ use trow_raft_state::StateError;
 
 /// The reason why an item was not copied.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum CopyError {
+pub enum CopyError {
     /// A request to the remote failed, which may or may not be specific to the item.
     #[error(transparent)]
     Remote(#[from] UpstreamError),
@@ -68,4 +68,10 @@ pub enum RequestError {
     /// The metadata store cannot be read.
     #[error(transparent)]
     State(#[from] StateError),
+}
+
+impl From<CopyError> for RequestError {
+    fn from(error: CopyError) -> Self {
+        RequestError::Conflict(format!("failed to compare the sites: {error}"))
+    }
 }

@@ -1,10 +1,11 @@
-//! Replication rules, which copy images from other registries.
+//! Replication rules, which copy images from and to other registries.
 //!
 //! The leader runs each rule (`worker`). A pass queues a listing of each repository (`pass`), a listing queues the
 //! references that differ, and `copy` handles each of those. The queue is in the metadata store, so the next leader
-//! continues it. During a migration, every node serves what is not copied yet from the source (`relay`).
+//! continues it. During a migration, every node serves what is not copied yet from the source (`relay`). A
+//! `secondary` rule and a rule that does a `push` have their own passes and copies.
 //!
-//! - **Invariant:** nothing here deletes content that was not purged, and content is stored only if its digest matches.
+//! - **Invariant:** only a secondary deletes content that was not purged, and content is stored only if its digest matches.
 //! - **Invariant:** a tag is set only after its image and its attachments are stored.
 //! - **Invariant:** a 404 of the source is no proof. It neither drops a queued item nor forgets a local deletion.
 
@@ -19,10 +20,12 @@ mod metrics;
 mod ownership;
 mod pass;
 mod policy_change;
+mod push;
 mod relay;
 mod repository;
 mod requests;
 mod rule;
+mod secondary;
 mod status;
 mod verify;
 mod warnings;
@@ -39,12 +42,13 @@ use trow_api_oci::migration::{Migrations, Progress, Rules, Source};
 use trow_api_policy::replication::{Mode, ReplicationPolicy};
 use trow_cache::upstream::EgressProblem;
 use trow_raft_state::StateError;
-use trow_raft_types::{Reference, RepoName};
+use trow_raft_types::{Reference, Rejection, RepoName};
 
 use context::Context;
 pub use context::{DiskSpace, ReplicationParts};
-pub use error::RequestError;
+pub use error::{CopyError, RequestError};
 pub use finished::{remember_finished, restarted_rules};
+pub use secondary::{Primary, SharedDifference, SharedState};
 pub use status::status;
 
 /// A node's part in replication. Cheap to clone.
@@ -58,11 +62,11 @@ impl Replication {
     }
 
     /// Runs the rules whenever this node is the leader, and reloads the remotes' files, until `closing`.
-    pub async fn run(self, closing: CancellationToken) {
+    pub async fn run(self, shared: Arc<dyn SharedState>, closing: CancellationToken) {
         let clients = self.0.remotes.values().flat_map(|remote| [&remote.background, &remote.relay]);
         let reloads =
             futures::future::join_all(clients.map(|client| client.clone().reload_on_change(closing.clone())));
-        tokio::join!(reloads, closing.run_until_cancelled(worker::supervise(self.0.clone())));
+        tokio::join!(reloads, closing.run_until_cancelled(worker::supervise(self.0.clone(), shared)));
     }
 
     /// Returns the lookup through which pulls, pushes and admission reach the sources of migrations.
@@ -94,8 +98,9 @@ impl Replication {
         &self,
         rule: &str,
         policy: Option<ReplicationPolicy>,
+        shared: Arc<dyn SharedState>,
     ) -> Result<impl Stream<Item = VerifyEvent> + use<>, RequestError> {
-        Ok(verify::start(self.rule_to_verify(rule, policy).await?))
+        Ok(verify::start(self.rule_to_verify(rule, policy).await?, shared))
     }
 }
 
@@ -112,6 +117,13 @@ impl Rules for Replication {
             worst = worst.max(Some(if has_arrived { Progress::CaughtUp } else { Progress::Incomplete }));
         }
         Ok(worst)
+    }
+
+    fn secondary_rejection(&self) -> Result<Option<Rejection>, StateError> {
+        Ok(self.0.metadata.local().secondary_rule()?.map(|(_, rule)| {
+            let host = self.0.remotes.get(rule.remote()).map(|remote| format!(" ({})", remote.settings.host));
+            Rejection::Secondary { primary: format!("{}{}", rule.remote(), host.unwrap_or_default()) }
+        }))
     }
 
     fn prepare_deletion<'a>(

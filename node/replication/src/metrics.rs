@@ -58,7 +58,9 @@ const GAUGES: [Metric; 3] = [
     }),
 ];
 const COUNTERS: [Metric; 2] = [
-    ("trow_replication_bytes", "Blob bytes that the rule has downloaded", |rule| rule.copied_bytes),
+    ("trow_replication_bytes", "Blob bytes that the rule has downloaded or uploaded", |rule| {
+        rule.copied_bytes
+    }),
     ("trow_replication_conflicts", "Tags that were changed on both sides", |rule| rule.conflicts),
 ];
 

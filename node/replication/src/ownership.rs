@@ -1,6 +1,6 @@
 //! Explains which rule a repository belongs to, where rules overlap or the policy changes.
 
-use trow_api_policy::replication::{ReplicationPolicy, Rule};
+use trow_api_policy::replication::{Mode, ReplicationPolicy, Rule};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::replication::WorkItem;
 use trow_raft_types::{Reference, RepoName};
@@ -21,13 +21,20 @@ pub(crate) struct Transfer<'p> {
 /// Returns whether the new `owner` of a repository takes over an item that the `former` one had queued.
 pub(crate) fn takes_over(owner: &Rule, former: &Rule, item: &WorkItem) -> bool {
     let is_tag = matches!(item.reference, Some(Reference::Tag(_)));
-    (!is_tag || owner.selects_all_tags()) && owner.has_same_source(former, &item.repo)
+    owner.mode != Mode::Secondary
+        && (!is_tag || owner.selects_all_tags())
+        && owner.has_same_source(former, &item.repo)
+}
+
+/// Returns whether repositories pass between two rules only because a site changes its role.
+fn involves_secondary(from: &Rule, to: &Rule) -> bool {
+    to.mode == Mode::Secondary || (from.mode == Mode::Secondary && from.remote == to.remote)
 }
 
 impl<'p> Owners<'p> {
     pub(crate) fn of(view: &View, policy: &'p ReplicationPolicy) -> Result<Owners<'p>, StateError> {
         let mut unfinished = Vec::new();
-        for rule in &policy.rules {
+        for rule in policy.rules.iter().filter(|rule| !rule.is_push) {
             let row = view.rule(&rule.name)?.filter(|row| row.identity == rule.spec().identity);
             unfinished.extend(row.is_none_or(|row| !row.is_finished).then_some(rule));
         }
@@ -40,6 +47,11 @@ impl<'p> Owners<'p> {
             rules: self.rules,
             unfinished: self.unfinished.iter().copied().filter(|rule| rule.name != name).collect(),
         }
+    }
+
+    /// Returns the unfinished rules that can own repositories, in order.
+    pub(crate) fn unfinished(&self) -> &[&'p Rule] {
+        &self.unfinished
     }
 
     /// Returns the rule that a repository belongs to.
@@ -64,7 +76,11 @@ impl<'p> Owners<'p> {
                     "the rule {name} is shadowed: it does not copy repositories such as {repo}, which belong to the \
                      earlier rule {other}"
                 ));
-            } else if let Some(example) = shared.into_iter().find(|repo| self.is_owner(rule, repo)) {
+            } else if let Some(example) = shared
+                .into_iter()
+                .find(|repo| self.is_owner(rule, repo))
+                .filter(|_| !involves_secondary(earlier, rule))
+            {
                 warnings.push(format!(
                     "the rule {other} is finished, so {}",
                     Transfer { from: earlier, to: rule, example }
@@ -83,7 +99,10 @@ impl<'p> Owners<'p> {
             let example = examples.find(|repo| self.is_owner(from, repo) && after.is_owner(to, repo))?;
             Some(Transfer { from, to, example })
         };
-        pairs.filter(|(from, to)| from.spec() != to.spec()).filter_map(transfer).collect()
+        pairs
+            .filter(|(from, to)| from.spec() != to.spec() && to.mode != Mode::Secondary)
+            .filter_map(transfer)
+            .collect()
     }
 }
 

@@ -25,8 +25,8 @@ pub(crate) const WAITING_MAX: u64 = 10_000;
 /// The number of concurrent requests while a repository is compared.
 const REQUESTS: usize = 8;
 
-/// Starts a pass, by queuing a listing of each repository. A requested pass also retries the failed items.
-pub(crate) async fn start(rule: Arc<RuleHandle>, is_requested: bool) -> Result<(), CopyError> {
+/// Records the start of a pass. A requested pass also retries the failed items.
+pub(crate) async fn begin(rule: &RuleHandle, is_requested: bool) -> Result<(), CopyError> {
     if is_requested {
         let (view, id) = (rule.cx.metadata.local(), rule.id);
         rule.enqueue(&blocking(move || view.lane(id, Lane::Failed, usize::MAX)).await?, QueueCause::Request)
@@ -34,7 +34,12 @@ pub(crate) async fn start(rule: Arc<RuleHandle>, is_requested: bool) -> Result<(
     }
     rule.commit(RuleStep::BeginPass).await?;
     // That may have consumed the request of a new policy. The next worker repeats a pass that has not read the catalog.
-    rule.ensure_current()?;
+    rule.ensure_current()
+}
+
+/// Starts a pass, by queuing a listing of each repository.
+pub(crate) async fn start(rule: Arc<RuleHandle>, is_requested: bool) -> Result<(), CopyError> {
+    begin(&rule, is_requested).await?;
     let (names, selector) = (source_repositories(&rule).await?.0, rule.clone());
     let listings = blocking(move || {
         let mut listings = Vec::new();

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use trow_api_admin::text::pluralize;
 use trow_api_policy::access::AccessRules;
-use trow_api_policy::replication::{ReplicationPolicy, Rule};
+use trow_api_policy::replication::{Mode, ReplicationPolicy, Rule};
 use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::command::{RECORDS_LEVEL, REPLICATION_LEVEL, SHARED_RECORD_LEVEL};
+use trow_raft_types::command::{RECORDS_LEVEL, SHARED_RECORD_LEVEL};
 use trow_raft_types::limits::RECORD_CHANGES_MAX;
 use trow_raft_types::replication::{RuleStep, WorkItem};
 use trow_raft_types::{Command, Outcome, RecordChange, RepoName};
@@ -76,7 +76,7 @@ impl Replication {
         policy: ReplicationPolicy,
         access: Option<Arc<AccessRules>>,
     ) -> Result<Effects, RequestError> {
-        self.0.metadata.check_level(REPLICATION_LEVEL)?;
+        self.0.metadata.check_level(policy.level())?;
         self.0.metadata.confirm(READ_TIMEOUT).await?;
         let (this, access) = (self.clone(), access.map_or_else(|| self.0.access.get(), Ok)?);
         blocking(move || this.effects(&policy, &access)).await
@@ -87,6 +87,7 @@ impl Replication {
             (self.0.metadata.local(), Effects { warnings: policy.warnings.clone(), ..Effects::default() });
         let (before, is_shared) = (self.0.policy(&view)?.1, view.level()? >= SHARED_RECORD_LEVEL);
         let (old_owners, owners) = (Owners::of(&view, &before)?, Owners::of(&view, policy)?);
+        effects.warnings.extend(check_role(&view, policy, &owners)?);
         if view.level()? >= RECORDS_LEVEL {
             effects.finished = finished::remember_finished(&view, &before, policy)?;
         }
@@ -113,13 +114,14 @@ impl Replication {
             effects.widened.insert(transfer.to.name.clone());
             effects.warnings.push(transfer.to_string());
         }
-        for rule in before.rules.iter().filter_map(successor) {
+        for rule in before.rules.iter().filter_map(successor).filter(|rule| !rule.is_push) {
             effects.warnings.extend(dropped_items(&view, &owners, rule)?);
         }
         let remotes: BTreeSet<&String> =
             before.rules.iter().filter(|_| is_shared).map(|rule| &rule.remote).collect();
         for remote in remotes {
-            let rules: Vec<&Rule> = policy.rules.iter().filter(|rule| rule.remote == *remote).collect();
+            let rules: Vec<&Rule> =
+                policy.rules.iter().filter(|rule| rule.remote == *remote && !rule.is_push).collect();
             let mut repos = view.recorded_repos(&view.record_of_remote(remote)?)?;
             repos.retain(|repo| rules.iter().all(|rule| rule.source_name(repo).is_none()));
             let Some(example) = repos.first() else { continue };
@@ -146,9 +148,12 @@ impl Replication {
     ) -> Result<Option<String>, RequestError> {
         let name = &rule.name;
         if view.rule(name)?.is_some_and(|row| row.is_finished && row.identity == rule.spec().identity) {
-            return Ok(Some(format!(
-                "the rule {name} is finished and copies nothing: remove it, or rename it to start over"
-            )));
+            // A promoted site needs the record of its finished rule to collect the old primary's last pushes.
+            return Ok((rule.mode != Mode::Secondary).then(|| {
+                format!(
+                    "the rule {name} is finished and copies nothing: remove it, or rename it to start over"
+                )
+            }));
         }
         let remote = self
             .0
@@ -156,7 +161,7 @@ impl Replication {
             .map_err(|why| RequestError::Conflict(format!("rule {name}: {why}")))?;
         let is_public =
             || rule.examples(&access.patterns_for_anyone()).iter().any(|repo| access.lets_anyone_pull(repo));
-        Ok((remote.settings.connection.auth_file.is_some() && is_public()).then(|| {
+        Ok((rule.mode != Mode::Secondary && remote.settings.connection.auth_file.is_some() && is_public()).then(|| {
             format!("the rule {name} pulls with credentials, but the access policy lets anyone pull some of its repositories")
         }))
     }
@@ -196,6 +201,40 @@ impl Replication {
         let applied =
             self.0.metadata.propose(actor, Command::Replicate { rule: rule.to_owned(), id, step }).await;
         applied.is_ok_and(|applied| applied.outcome == Outcome::Done)
+    }
+}
+
+/// Fails if the policy would make this site a secondary by accident, or promote it. Warns if it becomes read-only.
+fn check_role(
+    view: &View,
+    policy: &ReplicationPolicy,
+    owners: &Owners<'_>,
+) -> Result<Option<String>, RequestError> {
+    let (current, conflict) = (view.secondary_rule()?, |why| Err(RequestError::Conflict(why)));
+    let is_secondary = |rule: &&&Rule| rule.mode == Mode::Secondary;
+    if let Some(Rule { name, .. }) = owners.unfinished().iter().skip(1).find(is_secondary) {
+        return conflict(format!(
+            "the secondary rule {name} must precede all other unfinished rules with `from`"
+        ));
+    }
+    match (owners.unfinished().first().filter(is_secondary), current) {
+        (None, None) => Ok(None),
+        (None, Some((name, _))) => conflict(format!(
+            "removing the rule {name} would make this secondary writable: run `trow replication promote {name}` first"
+        )),
+        (Some(rule), Some((name, row))) if rule.name == name && rule.spec().identity == row.identity => {
+            Ok(None)
+        }
+        (Some(Rule { name, .. }), _) if finished::restarted_rules(view, policy)?.contains(name) => {
+            conflict(format!(
+                "the rule {name} was finished earlier, and would make this site read-only again: remove it, or rename it \
+             to follow a primary"
+            ))
+        }
+        (Some(Rule { name, remote, .. }), _) => Ok(Some(format!(
+            "the rule {name} makes this site read-only. To follow {remote}, run `trow replication approve {name}`. To \
+             accept changes again, run `trow replication promote {name}`"
+        ))),
     }
 }
 

@@ -35,6 +35,7 @@ pub(crate) type TagResponse = Result<Option<Vec<String>>, UpstreamError>;
 pub(crate) struct Repo {
     pub(crate) rule: Arc<RuleHandle>,
     pub(crate) local: RepoName,
+    /// Its name at the remote, which is the target of a rule that pushes.
     pub(crate) source: RepoName,
 }
 
@@ -65,8 +66,18 @@ impl Repo {
     /// Returns the repository, if it belongs to the rule.
     pub(crate) fn new(rule: &Arc<RuleHandle>, local: &RepoName) -> Result<Option<Repo>, StateError> {
         let Some(source) = rule.rule.source_name(local) else { return Ok(None) };
-        let is_owned = !rule.cx.is_reserved(local) && rule.earlier_owner(local)?.is_none();
+        let is_reserved = if rule.is_secondary() {
+            !local.kind().accepts_replication()
+        } else {
+            rule.cx.is_reserved(local)
+        };
+        let is_owned = !is_reserved && rule.earlier_owner(local)?.is_none();
         Ok(is_owned.then(|| Repo { rule: rule.clone(), local: local.clone(), source }))
+    }
+
+    /// Returns a repository of a secondary, which has the same name at both sites.
+    pub(crate) fn of_secondary(rule: &Arc<RuleHandle>, name: &RepoName) -> Repo {
+        Repo { rule: rule.clone(), local: name.clone(), source: name.clone() }
     }
 
     /// Returns a repository under the rule that it belongs to, with that rule's state.

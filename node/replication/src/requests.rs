@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
+use trow_api_admin::endpoints::replication::ApproveRule;
 use trow_api_admin::types::replication::{RUN_NAMES_MAX, RunResponse};
+use trow_api_admin::types::secondary::Losses;
 use trow_api_admin::types::target::Target;
 use trow_api_policy::replication::ReplicationPolicy;
 use trow_raft_state::replication::Lane;
@@ -18,6 +20,7 @@ use crate::ownership::Owners;
 use crate::pass::WAITING_MAX;
 use crate::repository::Repo;
 use crate::rule::RuleHandle;
+use crate::secondary::{SharedState, compare};
 
 /// How long a request waits for a quorum.
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,6 +50,11 @@ impl Replication {
             )));
         }
         let rule = self.unfinished_rule(name).await?;
+        if rule.is_secondary() && !names.is_empty() {
+            return Err(RequestError::Invalid(
+                "a secondary copies every image, even untagged ones: omit the names".to_owned(),
+            ));
+        }
         let items = names.iter().map(|name| work_item(&rule, name, true)).collect::<Result<Vec<_>, _>>()?;
         let deadline = Instant::now() + LOOKUP_TIMEOUT;
         let lookup = |item: WorkItem| {
@@ -67,11 +75,31 @@ impl Replication {
         Ok(RunResponse { absent })
     }
 
-    /// Releases a held rule, or lets the source override the local `image`.
+    /// Returns what a `secondary` rule would discard.
     ///
     /// # Errors
-    /// Fails if the rule is not held, or does not cover the image.
-    pub async fn approve(&self, actor: &str, name: &str, image: Option<&str>) -> Result<(), RequestError> {
+    /// Fails if the rule has another mode, or the primary cannot be followed.
+    pub async fn losses(&self, name: &str, shared: &dyn SharedState) -> Result<Losses, RequestError> {
+        let rule = self.unfinished_rule(name).await?;
+        if !rule.is_secondary() {
+            return Err(RequestError::Conflict(format!(
+                "the rule {name} deletes nothing, because it is no secondary rule"
+            )));
+        }
+        Ok(compare::losses(&rule, shared).await?.0)
+    }
+
+    /// Releases a held rule, or lets the source override the local image.
+    ///
+    /// # Errors
+    /// Fails if the rule is not held, does not cover the image, or would discard more than the request accepts.
+    pub async fn approve(
+        &self,
+        actor: &str,
+        request: &ApproveRule,
+        shared: &dyn SharedState,
+    ) -> Result<(), RequestError> {
+        let (name, image) = (&request.rule, request.image.as_deref());
         let rule = self.unfinished_rule(name).await?;
         let step = match image.map(|image| work_item(&rule, image, false)).transpose()? {
             Some(WorkItem { reference: None, .. }) => {
@@ -88,7 +116,10 @@ impl Replication {
                 RuleStep::Queue { items: vec![item], cause: QueueCause::Approval }
             }
             None if rule.row().is_ok_and(|row| self.0.metadata.local().is_held(&row).unwrap_or(false)) => {
-                RuleStep::Approve
+                match rule.is_secondary() {
+                    true => compare::approval(&rule, shared, request.discard.as_deref()).await?,
+                    false => RuleStep::Approve,
+                }
             }
             None => return Err(RequestError::Conflict(format!("the rule {name} is not held"))),
         };
@@ -99,15 +130,26 @@ impl Replication {
     ///
     /// # Errors
     /// Fails if `revision` is not the current revision of the policy, or a queued image has not arrived.
-    pub async fn finish(&self, actor: &str, name: &str, revision: Option<u64>) -> Result<(), RequestError> {
+    pub async fn finish(
+        &self,
+        actor: &str,
+        name: &str,
+        revision: Option<u64>,
+        shared: &dyn SharedState,
+    ) -> Result<(), RequestError> {
         let rule = self.unfinished_rule(name).await?;
         if revision.is_some_and(|revision| revision != rule.revision) {
             return Err(RequestError::Conflict(
                 "the replication policy has changed: run the command again".to_owned(),
             ));
         }
+        if revision.is_some() && rule.is_secondary() {
+            compare::check_switchover(&rule, shared).await?;
+        }
         let deadline = Instant::now() + LATE_COPY_TIMEOUT;
-        while let Some(item) = revision.map(|_| first_unsettled(&rule)).transpose()?.flatten() {
+        while let Some(item) =
+            revision.filter(|_| !rule.is_secondary()).map(|_| first_unsettled(&rule)).transpose()?.flatten()
+        {
             if Instant::now() >= deadline {
                 return Err(RequestError::Conflict(format!(
                     "{item} is queued and has not arrived: run the command again"
@@ -210,6 +252,13 @@ pub(crate) fn work_item(
     text: &str,
     prefers_source: bool,
 ) -> Result<WorkItem, RequestError> {
+    if rule.rule.is_push {
+        return Err(RequestError::Invalid(format!(
+            "the rule {0} pushes what its filters select, so it takes no image: change the filters, or retry with `trow \
+             replication run {0}`",
+            rule.rule.name
+        )));
+    }
     let invalid = |why: &str| RequestError::Invalid(format!("{text:?}: {why}"));
     let host = rule.remote().ok().map(|remote| format!("{}/", remote.settings.host));
     let name = host.and_then(|host| text.strip_prefix(&host)).unwrap_or(text);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::Semaphore;
-use trow_api_policy::replication::{ReplicationPolicy, Rule};
+use trow_api_policy::replication::{Mode, ReplicationPolicy, Rule};
 use trow_raft_state::StateError;
 use trow_raft_state::replication::{Record, RuleRow};
 use trow_raft_types::replication::{QUEUE_BATCH, QueueCause, RuleStep, WorkItem};
@@ -33,6 +33,10 @@ impl RuleHandle {
     /// Returns the name under which the rule's changes appear in the audit log.
     pub(crate) fn actor(&self) -> String {
         format!("replication:{}", self.rule.name)
+    }
+
+    pub(crate) fn is_secondary(&self) -> bool {
+        self.rule.mode == Mode::Secondary
     }
 
     /// Returns the rule's current state.

@@ -1,8 +1,8 @@
 //! Reports the progress of the rules from the metadata, so that every node gives the same result.
 
-use trow_api_admin::types::replication::{Phase, ReplicationStatus, RuleFailure, RuleStatus};
+use trow_api_admin::types::replication::{Phase, RESTORED, ReplicationStatus, RuleFailure, RuleStatus};
 use trow_api_policy::replication::ReplicationPolicy;
-use trow_raft_state::replication::Lane;
+use trow_raft_state::replication::{Lane, RuleRow};
 use trow_raft_state::{PolicyKind, StateError, View};
 use trow_raft_types::clock;
 
@@ -42,20 +42,27 @@ pub fn status(view: &View, only: Option<&str>, failures_max: usize) -> Result<Re
         let mut warnings = if failures_max > 0 { owners.warnings(rule) } else { Vec::new() };
         let gained = transfers.iter().flatten().filter(|transfer| transfer.to.name == rule.name);
         warnings.extend(gained.map(|transfer| format!("with the current policy, {transfer}")));
+        if phase != Phase::Finished && failures_max > 0 {
+            warnings.extend(row.undeleted.iter().chain(&row.notes).cloned());
+        }
+        // A secondary's pass also waits for its deletions.
+        let is_completing =
+            row.is_secondary() && row.waiting + row.failed == 0 && row.caught_up_at != row.pass_started_at;
         let time = |millis: u64| (millis > 0).then(|| clock::timestamp(millis));
         rules.push(RuleStatus {
             name: rule.name.clone(),
             mode: rule.mode.as_str().to_owned(),
             remote: rule.remote.clone(),
+            pushes: rule.is_push,
             phase,
+            held_because: (phase == Phase::Held).then(|| hold_reason(&row).to_owned()),
             listing: !row.is_finished
-                && (row.is_pass_requested || !row.has_read_catalog || row.waiting_listings > 0),
+                && (row.is_pass_requested
+                    || !row.has_read_catalog
+                    || row.waiting_listings > 0
+                    || is_completing),
             caught_up_at: time(row.last_complete_pass()),
-            lag_ms: if row.is_finished {
-                0
-            } else {
-                clock::now().saturating_sub(row.last_complete_pass().max(row.set_at))
-            },
+            lag_ms: lag(&row),
             max_lag_ms: u64::try_from(rule.max_lag.as_millis()).unwrap_or(u64::MAX),
             last_relayed_at: time(row.relayed_at),
             repositories: row.repos,
@@ -72,6 +79,23 @@ pub fn status(view: &View, only: Option<&str>, failures_max: usize) -> Result<Re
         });
     }
     Ok(ReplicationStatus { revision: view.replication_revision()?, rules, stale: false })
+}
+
+fn lag(row: &RuleRow) -> u64 {
+    match row.last_complete_pass() {
+        _ if row.is_finished => 0,
+        // Until its first complete pass, a secondary may lack images of any age.
+        since if row.is_secondary() => clock::now().saturating_sub(since),
+        since => clock::now().saturating_sub(since.max(row.set_at)),
+    }
+}
+
+fn hold_reason(row: &RuleRow) -> &'static str {
+    match row.primary() {
+        None if row.is_secondary() => "it is new",
+        _ if row.is_primary_behind => "the primary was restored, recovered, replaced or rolled back",
+        _ => RESTORED,
+    }
 }
 
 /// Returns the previous policy, if it was replaced within [`TRANSFER_NOTICE`].

@@ -20,18 +20,20 @@ use trow_raft_types::{Digest, Reference, Tag};
 
 use crate::error::CopyError;
 use crate::ownership::Owners;
-use crate::pass;
 use crate::repository::{DEPTH_MAX, Repo, TagList, twice};
 use crate::rule::RuleHandle;
-use image::{Checker, Verdict};
+use crate::secondary::{self, SharedState};
+use crate::{pass, push};
+use image::Checker;
+pub(crate) use image::Verdict;
 
 const REPOSITORIES_AT_ONCE: usize = 4;
-const REFERENCES_AT_ONCE: usize = 8;
+pub(crate) const REFERENCES_AT_ONCE: usize = 8;
 /// The number of failed checks after which the source is assumed to be down.
 const FAILURES_MAX: u64 = 100;
 
-struct Verification {
-    rule: Arc<RuleHandle>,
+pub(crate) struct Verification {
+    pub(crate) rule: Arc<RuleHandle>,
     events: mpsc::Sender<VerifyEvent>,
     counts: Mutex<VerifyCounts>,
     notes: Mutex<HashSet<String>>,
@@ -42,7 +44,7 @@ struct Verification {
 }
 
 /// Starts a verification, which ends when the stream is dropped.
-pub(crate) fn start(rule: Arc<RuleHandle>) -> impl Stream<Item = VerifyEvent> {
+pub(crate) fn start(rule: Arc<RuleHandle>, shared: Arc<dyn SharedState>) -> impl Stream<Item = VerifyEvent> {
     let (events, mut receiver) = mpsc::channel(64);
     let (counts, notes, blobs, has_checked_case, has_dismissed) = Default::default();
     let verification = Verification { rule, events, counts, notes, blobs, has_checked_case, has_dismissed };
@@ -53,9 +55,16 @@ pub(crate) fn start(rule: Arc<RuleHandle>) -> impl Stream<Item = VerifyEvent> {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         };
+        let run = async {
+            match verification.rule.is_secondary() {
+                true => secondary::verify::run(&verification, &*shared).await,
+                false if verification.rule.rule.is_push => push::verify::run(&verification).await,
+                false => verification.run().await,
+            }
+        };
         tokio::select! {
             () = progress => return,
-            () = verification.run() => {}
+            () = run => {}
         }
         let _ = verification.events.send(VerifyEvent::Done(counts())).await;
     });
@@ -97,9 +106,7 @@ impl Verification {
                 "no image matches the rule: check its filters, and that the credentials may list the tags";
             self.report(remote, Verdict(VerifyResult::Failed, why.to_owned())).await;
         }
-        if self.has_given_up() {
-            self.note(format!("stopped after {FAILURES_MAX} failures, so the counts are incomplete")).await;
-        }
+        self.note_if_given_up().await;
         if rule.has_wildcard() && !rule.reads_catalog() {
             self.note(
                 "with `catalog: false`, only repositories that were named or pulled are checked".to_owned(),
@@ -138,7 +145,21 @@ impl Verification {
         }
     }
 
-    fn has_given_up(&self) -> bool {
+    pub(crate) async fn note_if_given_up(&self) {
+        if self.has_given_up() {
+            self.note(format!("stopped after {FAILURES_MAX} failures, so the counts are incomplete")).await;
+        }
+    }
+
+    /// Counts a blob that remains to be copied, unless it is already counted.
+    pub(crate) fn count_to_copy(&self, blob: Digest, size: u64) {
+        if self.blobs.lock().insert(blob) {
+            let mut counts = self.counts.lock();
+            counts.bytes_to_copy = counts.bytes_to_copy.saturating_add(size);
+        }
+    }
+
+    pub(crate) fn has_given_up(&self) -> bool {
         self.counts.lock().failed >= FAILURES_MAX
     }
 
@@ -289,7 +310,18 @@ impl Verification {
         Vec::new()
     }
 
-    async fn report(&self, image: String, Verdict(result, reason): Verdict) {
+    /// Returns whether a reachable node stores the blob.
+    pub(crate) async fn is_reachable(&self, blob: &Digest) -> Result<bool, CopyError> {
+        if !self.blobs.lock().contains(blob)
+            && self.rule.cx.blobs.locate_replicas(blob).await?.confirmed.is_empty()
+        {
+            return Ok(false);
+        }
+        self.blobs.lock().insert(*blob);
+        Ok(true)
+    }
+
+    pub(crate) async fn report(&self, image: String, Verdict(result, reason): Verdict) {
         self.counts.lock().add(result);
         if result != VerifyResult::Same {
             let _ = self.events.send(VerifyEvent::Finding(Finding { image, result, reason })).await;
@@ -297,7 +329,7 @@ impl Verification {
     }
 
     /// Sends a note, unless it was sent before.
-    async fn note(&self, text: String) {
+    pub(crate) async fn note(&self, text: String) {
         if self.notes.lock().insert(text.clone()) {
             let _ = self.events.send(VerifyEvent::Note { text }).await;
         }

@@ -1,6 +1,6 @@
 //! The status warnings for rules that copy nothing, or not everything.
 
-use trow_api_admin::text::pluralize;
+use trow_api_admin::text::{human_duration, pluralize};
 use trow_api_admin::types::finding::{Finding, REPLICATION_HELD};
 use trow_api_admin::types::replication::{Phase, RuleStatus};
 use trow_api_admin::types::status::ClusterStatus;
@@ -12,7 +12,16 @@ use crate::Replication;
 impl WarningSource for Replication {
     fn warnings(&self, view: &View, _: &ClusterStatus) -> Result<Vec<Finding>, StateError> {
         let rules = crate::status(view, None, 0)?.rules;
-        Ok(rules.iter().filter_map(|rule| warning(rule, self.0.remotes.contains_key(&rule.remote))).collect())
+        let has_remote = |rule: &RuleStatus| self.0.remotes.contains_key(&rule.remote);
+        let mut warnings: Vec<_> = rules.iter().filter_map(|rule| warning(rule, has_remote(rule))).collect();
+        if let Some((name, _)) = view.secondary_rule()?.filter(|(_, row)| !row.undeleted.is_empty()) {
+            warnings.push(Finding::warning(
+                "replication_undeleted",
+                "this secondary keeps images that its primary has deleted".to_owned(),
+                format!("see `trow replication status {name}`"),
+            ));
+        }
+        Ok(warnings)
     }
 }
 
@@ -20,6 +29,33 @@ fn warning(rule: &RuleStatus, has_remote: bool) -> Option<Finding> {
     let RuleStatus { name, remote, .. } = rule;
     let see = format!("see `trow replication status {name}`");
     match (rule.phase, &rule.problem) {
+        (Phase::Held, _) if rule.is_secondary() => Some(Finding::warning(
+            REPLICATION_HELD,
+            format!(
+                "this site is read-only, and receives no images or revocations. The rule {name} is held, because {}",
+                rule.hold_reason()
+            ),
+            format!(
+                "to follow {remote}, run `trow replication approve {name}`. To keep this site's state and accept changes, run `trow replication promote {name}`"
+            ),
+        )),
+        (Phase::Paused | Phase::Active, None)
+            if rule.is_secondary() && (rule.failed == 0 || rule.phase == Phase::Paused) =>
+        {
+            let text = match rule.phase {
+                Phase::Paused => {
+                    format!("the rule {name} is paused, so this secondary receives no images or revocations")
+                }
+                _ if rule.caught_up_at.is_none() => {
+                    format!("this secondary has not caught up with {remote} yet")
+                }
+                _ if rule.lag_ms > rule.max_lag_ms => {
+                    format!("this secondary is {} behind {remote}", human_duration(rule.lag_ms))
+                }
+                _ => return None,
+            };
+            Some(Finding::warning("replication_lagging", text, see))
+        }
         (Phase::Finished | Phase::Paused, _) => None,
         (Phase::Held, _) => {
             let mut text = format!(

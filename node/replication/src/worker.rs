@@ -1,6 +1,7 @@
 //! The leader's background work: one task for each rule, which works through its queue.
 
 mod backoff;
+mod engine;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -19,10 +20,13 @@ use trow_raft_types::replication::{RuleStep, WorkItem};
 
 use crate::context::{Context, DOWNLOADS};
 use crate::error::CopyError;
+use crate::pass;
+use crate::push::Pusher;
 use crate::repository::Repo;
 use crate::rule::RuleHandle;
-use crate::{copy, pass};
-use backoff::Backoff;
+use crate::secondary::SharedState;
+use backoff::{Backoff, DELAY_MAX};
+use engine::Engine;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of concurrent items from each lane. A client never waits for a slot of background work.
@@ -39,10 +43,10 @@ const RETRY_MAX: Duration = Duration::from_secs(3600);
 /// The number of times that an item is started over because of concurrent changes.
 const STALE_ATTEMPTS: usize = 5;
 /// The maximum length of a stored message, in bytes.
-const MESSAGE_MAX: usize = 500;
+pub(crate) const MESSAGE_MAX: usize = 500;
 
 /// Starts and stops the rules' tasks as the leader and the policy change. Never returns.
-pub(crate) async fn supervise(cx: Arc<Context>) {
+pub(crate) async fn supervise(cx: Arc<Context>, shared: Arc<dyn SharedState>) {
     let mut running = HashMap::new();
     loop {
         sleep(POLL_INTERVAL).await;
@@ -50,7 +54,7 @@ pub(crate) async fn supervise(cx: Arc<Context>) {
         match leadership.leader {
             Some(leader) if leader != cx.metadata.id() => running.clear(),
             Some(_) if leadership.quorum => {
-                if let Err(cause) = reconcile(&cx, &mut running).await {
+                if let Err(cause) = reconcile(&cx, &shared, &mut running).await {
                     tracing::debug!(%cause, "failed to update replication rules");
                 }
             }
@@ -63,7 +67,11 @@ pub(crate) async fn supervise(cx: Arc<Context>) {
 /// The tasks by rule ID and policy revision.
 type Running = HashMap<(u64, u64), AbortOnDropHandle<()>>;
 
-async fn reconcile(cx: &Arc<Context>, running: &mut Running) -> Result<(), CopyError> {
+async fn reconcile(
+    cx: &Arc<Context>,
+    shared: &Arc<dyn SharedState>,
+    running: &mut Running,
+) -> Result<(), CopyError> {
     let view = cx.metadata.local();
     let ((revision, policy), mut before, mut commands) =
         (cx.policy(&view)?, std::mem::take(running), Vec::new());
@@ -78,7 +86,7 @@ async fn reconcile(cx: &Arc<Context>, running: &mut Running) -> Result<(), CopyE
                 let (cx, policy, downloads) =
                     (cx.clone(), policy.clone(), Arc::new(Semaphore::new(DOWNLOADS)));
                 let rule = Arc::new(RuleHandle { cx, policy, revision, rule: rule.clone(), id, downloads });
-                AbortOnDropHandle::new(tokio::spawn(Worker::new(rule).run()))
+                AbortOnDropHandle::new(tokio::spawn(Worker::new(rule, shared).run()))
             };
             running.insert((id, revision), before.remove(&(id, revision)).unwrap_or_else(start));
         }
@@ -100,6 +108,7 @@ enum Task {
 
 struct Worker {
     rule: Arc<RuleHandle>,
+    engine: Engine,
     tasks: JoinSet<(Task, Result<(), CopyError>)>,
     /// The items in progress, each with the lane whose slot it uses.
     items: HashMap<WorkItem, Lane>,
@@ -110,8 +119,9 @@ struct Worker {
 }
 
 impl Worker {
-    fn new(rule: Arc<RuleHandle>) -> Worker {
+    fn new(rule: Arc<RuleHandle>, shared: &Arc<dyn SharedState>) -> Worker {
         Worker {
+            engine: Engine::new(&rule, shared),
             rule,
             tasks: JoinSet::new(),
             items: HashMap::new(),
@@ -123,6 +133,9 @@ impl Worker {
     }
 
     async fn run(mut self) {
+        // A secondary must notice promptly that its primary is back, because revocations are waiting.
+        let delay_max =
+            if self.rule.is_secondary() { self.rule.rule.every.min(DELAY_MAX) } else { DELAY_MAX };
         loop {
             if let Err(cause) = self.step().await {
                 tracing::debug!(rule = self.rule.rule.name, %cause, "replication step failed");
@@ -131,11 +144,11 @@ impl Worker {
                 Some(Ok((task, result))) = self.tasks.join_next() => match task {
                     Task::Pass => {
                         self.is_passing = false;
-                        self.pass_backoff.record(result);
+                        self.pass_backoff.record(result, delay_max);
                     }
                     Task::Item(item) => {
                         self.items.remove(&item);
-                        self.queue_backoff.record(result);
+                        self.queue_backoff.record(result, delay_max);
                     }
                 },
                 () = sleep(POLL_INTERVAL) => {}
@@ -152,9 +165,15 @@ impl Worker {
             (self.pass_backoff, self.queue_backoff) = Default::default();
         }
         let blocker = self.blocker().err().map(|why| why.to_string());
-        if blocker.is_none() {
+        // A full disk must not delay revocations and deletions.
+        if blocker.is_none() || self.rule.is_secondary() {
             self.start_pass(&row);
+        }
+        if blocker.is_none() && self.engine.accepts_items() {
             self.start_items(&row)?;
+        }
+        if let Engine::Secondary(follower) = &self.engine {
+            follower.advance().await?;
         }
         let problem = blocker.as_deref().or(self.queue_backoff.problem()).or(self.pass_backoff.problem());
         let problem = truncate(problem.unwrap_or_default(), MESSAGE_MAX).into_owned();
@@ -173,7 +192,7 @@ impl Worker {
         let min_free = self.rule.remote()?.settings.min_free;
         match (self.rule.cx.disks)()
             .into_iter()
-            .find(|disk| disk.available < disk.total / 100 * u64::from(min_free))
+            .find(|disk| !self.rule.rule.is_push && disk.available < disk.total / 100 * u64::from(min_free))
         {
             None => Ok(()),
             Some(disk) => Err(CopyError::Local(format!(
@@ -187,9 +206,10 @@ impl Worker {
         let idle = Duration::from_millis(clock::now().abs_diff(row.pass_listed_at));
         let is_due = row.is_pass_requested
             || !row.has_read_catalog
-            || (row.pass_listed_at > 0 && idle >= self.rule.rule.every);
+            || (row.pass_listed_at > 0 && idle >= self.rule.rule.every)
+            || self.engine.wants_pass(row);
         if is_due && !self.is_passing && self.pass_backoff.is_over() {
-            let pass = pass::start(self.rule.clone(), row.is_pass_requested);
+            let pass = self.engine.clone().pass(self.rule.clone(), row.is_pass_requested);
             self.tasks.spawn(async move { (Task::Pass, pass.await) });
             self.is_passing = true;
         }
@@ -222,10 +242,10 @@ impl Worker {
                 {
                     break;
                 }
-                let rule = self.rule.clone();
+                let (rule, engine) = (self.rule.clone(), self.engine.clone());
                 self.items.insert(item.clone(), lane);
                 self.tasks.spawn(async move {
-                    let result = handle(&rule, &item, &queued).await;
+                    let result = handle(&rule, &engine, &item, &queued).await;
                     (Task::Item(item), result)
                 });
             }
@@ -235,17 +255,23 @@ impl Worker {
 }
 
 /// Handles an item, and records its failure. Returns an error only if other items would fail too.
-async fn handle(rule: &Arc<RuleHandle>, item: &WorkItem, queued: &QueueRow) -> Result<(), CopyError> {
-    let Some(repo) = Repo::new(rule, &item.repo)? else {
-        return rule.hand_over(item).await;
+async fn handle(
+    rule: &Arc<RuleHandle>,
+    engine: &Engine,
+    item: &WorkItem,
+    queued: &QueueRow,
+) -> Result<(), CopyError> {
+    let repo = match rule.rule.is_push {
+        true => match Pusher::repo(rule, &item.repo) {
+            Ok(repo) => Some(repo),
+            Err(error) => return fail(rule, item, queued, &error).await,
+        },
+        false => Repo::new(rule, &item.repo)?,
     };
+    let Some(repo) = repo else { return rule.hand_over(item).await };
     let mut error = CopyError::Stale;
     for _ in 0..STALE_ATTEMPTS {
-        let result = match &item.reference {
-            Some(reference) => copy::handle(&repo, reference, queued).await,
-            None => pass::list(&repo, queued).await,
-        };
-        match result {
+        match engine.handle(&repo, item, queued).await {
             Ok(()) => return Ok(()),
             Err(CopyError::Stale) if rule.cx.metadata.local().replication_revision()? == rule.revision => {}
             Err(CopyError::Stale) => return Err(CopyError::Stale),
@@ -258,11 +284,22 @@ async fn handle(rule: &Arc<RuleHandle>, item: &WorkItem, queued: &QueueRow) -> R
     if matches!(error, CopyError::Outage(..) | CopyError::Local(_)) {
         return Err(error);
     }
+    fail(rule, item, queued, &error).await
+}
+
+/// Marks an item as failed until its next attempt.
+async fn fail(
+    rule: &RuleHandle,
+    item: &WorkItem,
+    queued: &QueueRow,
+    error: &CopyError,
+) -> Result<(), CopyError> {
     let reason = truncate(&error.to_string(), MESSAGE_MAX).into_owned();
     if reason != queued.reason {
         tracing::warn!(rule = rule.rule.name, image = %item, cause = reason, "failed to replicate image");
     }
-    let delay = backoff::delay(queued.attempts, RETRY_MAX);
+    let delay_max = if rule.is_secondary() { rule.rule.max_lag.min(RETRY_MAX) } else { RETRY_MAX };
+    let delay = backoff::delay(queued.attempts, delay_max);
     rule.commit(RuleStep::Fail {
         item: item.clone(),
         reason,

@@ -53,6 +53,7 @@ use anyhow::Context as _;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use trow_admin::secondary::Site;
 use trow_cluster::former_members;
 use trow_cluster::peers::probe;
 use trow_kubernetes::{DeclarationObjects, Kubernetes, is_scaled_down};
@@ -220,7 +221,7 @@ async fn run_once(
     tasks.spawn(content.cooldowns.register(&mut health.registry()));
     tasks.spawn(content.trust_roots.register(&mut health.registry()));
     tasks.spawn(content.trust_roots.clone().run());
-    tasks.spawn(content.replication.clone().run(closing.clone()));
+    tasks.spawn(content.replication.clone().run(Site::new(applier.clone()), closing.clone()));
     tasks.spawn(applier.follow_chart(kubernetes.cloned().map(DeclarationObjects)));
     kubernetes::watch_workloads(&content, &cluster.metadata, &mut tasks);
     tasks.spawn(leader_jobs::run(

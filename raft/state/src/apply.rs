@@ -27,12 +27,13 @@ mod replication;
 mod restore;
 mod retention;
 mod sealed;
+mod secondary;
 pub(super) mod successor;
 mod tags;
 mod undo;
 
 use bytes::Bytes;
-use trow_raft_types::command::{BACKUP_LEVEL, DATA_SAFETY_LEVEL, RECLAIM_LEVEL, max_level};
+use trow_raft_types::command::{BACKUP_LEVEL, DATA_SAFETY_LEVEL, RECLAIM_LEVEL, SECONDARY_LEVEL, max_level};
 use trow_raft_types::{Applied, Command, Envelope, Outcome, Planted, PushOrder, Rejection, SourceOrder};
 
 use crate::journal::Record;
@@ -180,6 +181,11 @@ fn apply_once(
 }
 
 fn dispatch(writer: &mut Writer<'_>, cx: &Context<'_>, command: &Command) -> Effect {
+    if cx.level >= SECONDARY_LEVEL
+        && let Some(rejection) = secondary::rejection(writer, command)?
+    {
+        return Ok(Err(rejection));
+    }
     match command {
         _ if cx.level >= BACKUP_LEVEL && backup::must_wait_for_restore(writer, command)? => {
             Ok(Err(Rejection::Restoring))

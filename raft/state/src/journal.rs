@@ -137,7 +137,7 @@ pub enum ImageAction {
 pub enum RuleAction {
     /// A tag was changed on both sides, and the local one was kept.
     Conflict,
-    /// The rule stopped because the cluster was restored or recovered.
+    /// The rule stopped, and waits for approval.
     Held,
     /// An administrator released the rule, or let the source override an image.
     Approved,

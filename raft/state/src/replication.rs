@@ -3,11 +3,11 @@
 mod record;
 
 use prost::Message as _;
-use trow_raft_types::replication::WorkItem;
-use trow_raft_types::{Reference, RepoName};
+use trow_raft_types::replication::{PUSH_PREFIX, PrimaryPosition, SECONDARY_PREFIX, WorkItem};
+use trow_raft_types::{ClusterId, Reference, RepoName};
 
 use crate::StateError;
-use crate::key::{self, Table};
+use crate::key::{self, Table, meta};
 pub use crate::proto::{Queued as QueueRow, Rule as RuleRow, RuleRepo as RuleRepoRow};
 use crate::row::Row;
 use crate::rows::Rows;
@@ -38,6 +38,26 @@ impl RuleRow {
     /// Returns the start of the last pass whose images have all arrived, or 0. `caught_up_at` ignores failed images.
     pub fn last_complete_pass(&self) -> u64 {
         self.complete_at.unwrap_or(self.caught_up_at)
+    }
+
+    /// Returns whether the rule has `mode: secondary`.
+    pub fn is_secondary(&self) -> bool {
+        self.identity.starts_with(SECONDARY_PREFIX)
+    }
+
+    /// Returns whether the rule pushes to its remote.
+    pub fn is_push(&self) -> bool {
+        self.identity.starts_with(PUSH_PREFIX)
+    }
+
+    /// Returns whether the rule's passes queue listings. Otherwise, a pass compares the repositories itself.
+    pub(crate) fn queues_listings(&self) -> bool {
+        !self.is_secondary() && !self.is_push()
+    }
+
+    /// Returns the last known position of the primary, once the rule has been approved.
+    pub fn primary(&self) -> Option<PrimaryPosition> {
+        self.primary_cluster.map(|id| PrimaryPosition { cluster: ClusterId(id), index: self.primary_index })
     }
 }
 
@@ -99,6 +119,15 @@ pub(crate) fn rules(rows: &impl Rows) -> Result<Vec<(String, RuleRow)>, StateErr
     rows.collect(Table::Rule, &[], |name, row| {
         Some((String::from_utf8(name.to_vec()).ok()?, Row::decode(row)?))
     })
+}
+
+/// Returns the unfinished `secondary` rule with its name, if there is one.
+pub(crate) fn secondary(rows: &impl Rows) -> Result<Option<(String, RuleRow)>, StateError> {
+    // Every push asks, and most clusters have no rules.
+    if rows.number(Table::Meta, meta::REPLICATION)? == 0 {
+        return Ok(None);
+    }
+    Ok(rules(rows)?.into_iter().find(|(_, rule)| rule.is_secondary() && !rule.is_finished))
 }
 
 /// Returns the lowest ID that has rows in `table` although no rule uses it.

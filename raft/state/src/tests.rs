@@ -14,4 +14,5 @@ mod reclaim;
 mod records;
 mod replication;
 mod schedules;
+mod secondary;
 mod versions;

@@ -22,7 +22,7 @@ use crate::robot::Robot;
 
 /// The highest feature level that this version supports. Levels 5, 9, 11 and 17 to 22 add no commands. Level 5
 /// introduced policies that match namespace labels.
-pub const LEVEL: u32 = 23;
+pub const LEVEL: u32 = 24;
 
 /// The feature level that introduced garbage collection, undo and retention.
 pub const RECLAIM_LEVEL: u32 = 6;
@@ -84,6 +84,10 @@ pub const CREDENTIALS_LEVEL: u32 = 22;
 /// The feature level from which a replication rule can dismiss items, records what its source has served, and does not
 /// catch up while an image fails.
 pub const DISMISS_LEVEL: u32 = 23;
+
+/// The feature level that introduced `mode: secondary` and `to` in the replication policy, and the permission
+/// `replicate`.
+pub const SECONDARY_LEVEL: u32 = 24;
 
 /// Returns the highest feature level that this process supports.
 ///
@@ -419,4 +423,6 @@ pub enum Rejection {
     Restoring,
     #[error("the tag {tag} is immutable and points to {digest}")]
     TagStays { tag: Tag, digest: Digest },
+    #[error("this registry is a read-only secondary of {primary}: make the change there")]
+    Secondary { primary: String },
 }

@@ -37,7 +37,7 @@ pub use member::{Evidence, Member, MemberState, Owner, Partition};
 pub use name::{Reference, RepoName, Tag};
 pub use planted::{Planted, Variant};
 pub use push_order::{PushOrder, SourceOrder};
-pub use record::{RecordAudit, RecordChange, RecordClass, RecordKind, RecordName};
+pub use record::{RecordAudit, RecordChange, RecordClass, RecordKind, RecordName, Sharing};
 pub use repo_kind::RepoKind;
 pub use request::{ClientRequest, Origin, TagPatterns};
 pub use robot::{Recipient, Robot, RobotSecret};

@@ -8,7 +8,7 @@ mod name;
 use bytes::Bytes;
 
 use crate::limits::{RECORD_KEY_MAX, RECORD_KIND_MAX, RECORD_VALUE_MAX};
-pub use name::RecordName;
+pub use name::{RecordName, Sharing};
 
 /// Whether backups include a kind of record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

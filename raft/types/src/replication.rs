@@ -1,9 +1,10 @@
-//! The steps by which a replication rule copies images from another registry.
+//! The steps by which a replication rule copies images from or to another registry.
 
 use std::fmt;
 
 use crate::command::NewManifest;
 use crate::digest::Digest;
+use crate::id::ClusterId;
 use crate::name::{Reference, RepoName};
 use crate::push_order::SourceOrder;
 
@@ -11,6 +12,10 @@ use crate::push_order::SourceOrder;
 pub const RULES_MAX: usize = 100;
 /// The maximum number of items that one entry queues.
 pub const QUEUE_BATCH: usize = 256;
+/// The start of the [identity](RuleSpec::identity) of a rule that makes the cluster a secondary.
+pub const SECONDARY_PREFIX: &str = "secondary ";
+/// The start of the identity of a rule that pushes to its remote.
+pub const PUSH_PREFIX: &str = "push ";
 
 /// A rule in the replication policy, as far as the metadata store knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,6 +79,8 @@ pub enum CopyAction {
     Tag,
     /// No change, although the tag differs and was changed on both sides.
     Conflict,
+    /// Deletes the tag, or the manifest unless it has a tag. Only a secondary does this, and it can be undone.
+    Delete,
 }
 
 /// The result of handling a reference.
@@ -90,6 +97,7 @@ pub struct Settlement {
     /// The log index of the last purge of `source` that the worker knew of, or 0. A later one prevents storing it.
     pub purged_at: u64,
     /// The digest at the source. Without it and `completes`, a deleted reference is forgotten, and can be copied again.
+    /// For a rule that pushes, it is the digest that was pushed, if any.
     pub source: Option<Digest>,
     /// The change to make.
     pub action: CopyAction,
@@ -139,6 +147,53 @@ pub enum RuleStep {
     Cover(RepoName),
     /// Records that the source has served a list, so that a later 404 for it is a failure.
     Served { repo: RepoName, list: SourceList },
+    /// A step that only a `secondary` rule takes.
+    Secondary(SecondaryStep),
+}
+
+/// A point in the history of a primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PrimaryPosition {
+    /// The primary's cluster ID.
+    pub cluster: ClusterId,
+    /// Its log index.
+    pub index: u64,
+}
+
+/// A change to the state of a `secondary` rule. A held rule accepts only [`SecondaryStep::Approve`].
+#[derive(Clone, Debug, PartialEq)]
+#[allow(missing_docs, reason = "the fields are the nouns of the variant's sentence")]
+pub enum SecondaryStep {
+    /// Lets a held rule follow the primary from this position.
+    Approve(PrimaryPosition),
+    /// Stores the primary's position, or holds the rule if that does not continue the stored one. Rejected unless
+    /// `base` is the stored log index, so a response that arrives late cannot pass for a rollback.
+    Follow { position: PrimaryPosition, base: u64 },
+    /// Removes items that the primary no longer has from the queue.
+    Unqueue(Vec<WorkItem>),
+    /// Records that everything has arrived that the primary had at this time, in Unix milliseconds.
+    CaughtUp(u64),
+    /// Replaces the findings of the last pass: deletions that it did not apply, and other differences.
+    Report { undeleted: Vec<String>, notes: Vec<String> },
+}
+
+impl RuleSpec {
+    /// Returns whether the rule makes the cluster a secondary.
+    pub fn is_secondary(&self) -> bool {
+        self.identity.starts_with(SECONDARY_PREFIX)
+    }
+
+    /// Returns whether the rule pushes to its remote.
+    pub fn is_push(&self) -> bool {
+        self.identity.starts_with(PUSH_PREFIX)
+    }
+}
+
+impl PrimaryPosition {
+    /// Returns whether a primary can reach this position from `earlier` without losing anything.
+    pub fn continues(self, earlier: PrimaryPosition) -> bool {
+        self.cluster == earlier.cluster && self.index >= earlier.index
+    }
 }
 
 impl WorkItem {

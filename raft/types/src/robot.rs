@@ -2,6 +2,10 @@
 //!
 //! Timestamps are in milliseconds since the Unix epoch.
 
+use prost::Message as _;
+
+use crate::codec::{decode, encode};
+
 /// A robot account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Robot {
@@ -52,6 +56,16 @@ impl RobotSecret {
 }
 
 impl Robot {
+    /// Returns the encoding that the log uses.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        encode::robot(self).encode_to_vec()
+    }
+
+    /// Parses the output of [`Robot::to_bytes`].
+    pub fn from_bytes(bytes: &[u8]) -> Option<Robot> {
+        decode::robot(crate::proto::Robot::decode(bytes).ok()?).ok()
+    }
+
     /// Returns the secrets that are valid at `now`.
     pub fn secrets_at(&self, now: u64) -> impl Iterator<Item = &RobotSecret> {
         let all = std::iter::once(&self.secret).chain(&self.previous);

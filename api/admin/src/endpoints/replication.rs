@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::endpoint::{Access, Empty, Json, JsonLines, Yaml, endpoint};
 use crate::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, SetPolicyResponse};
 use crate::types::replication::{ReplicationStatus, RunRequest, RunResponse, VerifyEvent};
+use crate::types::secondary::Losses;
 
 /// Returns the replication policy.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -69,7 +70,19 @@ pub struct VerifyRule {
 }
 endpoint!(VerifyRule: POST "replication/rules/{rule}/verify", Access::ADMIN, Yaml => JsonLines<VerifyEvent>);
 
+/// Lists what a `secondary` rule would delete or overwrite, because only this site has it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListLosses {
+    /// The name of the rule.
+    pub rule: String,
+}
+endpoint!(ListLosses: GET "replication/rules/{rule}/losses", Access::ADMIN, Empty => Json<Losses>);
+
 /// Releases a held rule, or lets the source override one image.
+///
+/// For a `secondary` rule, this fails with 409 if this site has anything that the primary lacks, unless `discard` is
+/// set.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ApproveRule {
@@ -77,6 +90,8 @@ pub struct ApproveRule {
     pub rule: String,
     /// The image, as `REPO:TAG` or `REPO@DIGEST`.
     pub image: Option<String>,
+    /// The `id` of the list of losses to accept. The request fails with 409 if that list has changed.
+    pub discard: Option<String>,
 }
 endpoint!(ApproveRule: POST "replication/rules/{rule}/approve", Access::ADMIN, Empty => Json<()>);
 
@@ -94,6 +109,9 @@ pub struct DismissItem {
 endpoint!(DismissItem: POST "replication/rules/{rule}/dismiss", Access::ADMIN, Empty => Json<()>);
 
 /// Marks a rule as finished, without verifying it.
+///
+/// This promotes a secondary. With `revision`, it first checks that the primary is read-only, and that both sites have
+/// the same images and accounts.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FinishRule {

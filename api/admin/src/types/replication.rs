@@ -2,7 +2,12 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use trow_api_policy::replication::Mode;
 
+use crate::text::human_duration;
+
+/// The reason why all rules of a cluster are held.
+pub const RESTORED: &str = "the cluster was restored or recovered";
 /// The maximum number of names in a [`RunRequest`].
 pub const RUN_NAMES_MAX: usize = 100;
 
@@ -22,19 +27,26 @@ pub struct ReplicationStatus {
 pub struct RuleStatus {
     /// The rule's name.
     pub name: String,
-    /// `copy` or `migrate`.
+    /// `copy`, `migrate` or `secondary`.
     pub mode: String,
-    /// The remote that it copies from.
+    /// The remote that it copies from or to.
     pub remote: String,
+    /// Whether it copies to the remote.
+    #[serde(default)]
+    pub pushes: bool,
     /// Whether the rule is running.
     pub phase: Phase,
+    /// The reason why it is held, if it is.
+    #[serde(default)]
+    pub held_because: Option<String>,
     /// The reason why it makes no progress, if any.
     pub problem: Option<String>,
     /// Whether a pass is due or is still listing the source.
     pub listing: bool,
     /// The start of the last pass whose images have all arrived (RFC 3339). Null until there is one.
     pub caught_up_at: Option<String>,
-    /// The time since then, or since the rule was set, in milliseconds.
+    /// The time since then, in milliseconds. Until there is one, it counts from when the rule was set, or for a
+    /// secondary from 1970.
     pub lag_ms: u64,
     /// The lag above which an alert fires, in milliseconds.
     pub max_lag_ms: u64,
@@ -52,13 +64,13 @@ pub struct RuleStatus {
     pub copied_tags: u64,
     /// The number of manifests that were copied.
     pub copied_manifests: u64,
-    /// The number of blob bytes that were downloaded.
+    /// The number of blob bytes that were downloaded or uploaded.
     pub copied_bytes: u64,
     /// The number of times that a tag was changed on both sides, and the local one was kept.
     pub conflicts: u64,
     /// The failures that are retried next.
     pub failures: Vec<RuleFailure>,
-    /// Warnings about repositories that belong to an earlier rule, or did until that was finished.
+    /// Warnings about repositories that belong to an earlier rule, and about what a secondary has not copied or deleted.
     #[serde(default)]
     pub warnings: Vec<String>,
 }
@@ -71,7 +83,7 @@ pub enum Phase {
     Active,
     /// It has `paused: true`.
     Paused,
-    /// It waits for approval, because the cluster was restored or recovered.
+    /// It waits for approval.
     Held,
     /// It has no effect any more.
     Finished,
@@ -140,6 +152,8 @@ pub enum VerifyResult {
     Same,
     /// It was handled, and has been changed or deleted here.
     ChangedHere,
+    /// A secondary has it, although the primary does not.
+    Extra,
     /// It, or a part of it, has not been copied.
     Missing,
     /// The source lacks a part of it.
@@ -156,12 +170,36 @@ pub enum VerifyResult {
 pub struct VerifyCounts {
     pub same: u64,
     pub changed_here: u64,
+    #[serde(default)]
+    pub extra: u64,
     pub missing: u64,
     pub broken_at_source: u64,
     pub unsupported: u64,
     pub failed: u64,
-    /// The size of the blobs that remain to be downloaded.
+    /// The size of the blobs that remain to be copied.
     pub bytes_to_copy: u64,
+}
+
+impl RuleStatus {
+    /// Returns whether the rule makes the cluster a read-only secondary, or did until it was finished.
+    pub fn is_secondary(&self) -> bool {
+        self.mode == Mode::Secondary.as_str()
+    }
+
+    /// Returns the lag for display, unless it has no meaning.
+    pub fn lag(&self) -> Option<String> {
+        match self.phase {
+            Phase::Finished => None,
+            // The site may lack images of any age.
+            _ if self.is_secondary() && self.caught_up_at.is_none() => Some("unknown".to_owned()),
+            _ => Some(human_duration(self.lag_ms)),
+        }
+    }
+
+    /// Returns the reason why the rule is held. Earlier versions have only one, and omit it.
+    pub fn hold_reason(&self) -> &str {
+        self.held_because.as_deref().unwrap_or(RESTORED)
+    }
 }
 
 impl Phase {
@@ -182,6 +220,7 @@ impl VerifyResult {
         match self {
             VerifyResult::Same => "same",
             VerifyResult::ChangedHere => "changed here",
+            VerifyResult::Extra => "extra",
             VerifyResult::Missing => "missing",
             VerifyResult::BrokenAtSource => "broken at source",
             VerifyResult::Unsupported => "unsupported",
@@ -196,6 +235,7 @@ impl VerifyCounts {
         *match result {
             VerifyResult::Same => &mut self.same,
             VerifyResult::ChangedHere => &mut self.changed_here,
+            VerifyResult::Extra => &mut self.extra,
             VerifyResult::Missing => &mut self.missing,
             VerifyResult::BrokenAtSource => &mut self.broken_at_source,
             VerifyResult::Unsupported => &mut self.unsupported,
@@ -205,6 +245,6 @@ impl VerifyCounts {
 
     /// Returns the number of results that make the verification fail.
     pub fn problems(&self) -> u64 {
-        self.missing + self.broken_at_source + self.unsupported + self.failed
+        self.extra + self.missing + self.broken_at_source + self.unsupported + self.failed
     }
 }

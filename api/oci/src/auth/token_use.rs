@@ -64,7 +64,9 @@ impl TokenUses {
 }
 
 fn plan(view: &View, (id, hash): &(String, String), day: u64) -> Result<Update<()>, UpdateError> {
-    let change = SsoUser::get(view, id)?.and_then(|Stored { revision, value: mut user }| {
+    // A secondary shows the primary's record.
+    let user = if view.is_secondary()? { None } else { SsoUser::get(view, id)? };
+    let change = user.and_then(|Stored { revision, value: mut user }| {
         user.tokens.iter_mut().find(|token| token.hash == *hash && token.last_used < Some(day))?.last_used =
             Some(day);
         Some(user.put(id, revision))

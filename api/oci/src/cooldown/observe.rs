@@ -12,7 +12,7 @@ use super::{Consumer, DAY, Release, Releases, Served, TagHistory, image_name, mi
 use crate::records::{Record as _, Stored};
 
 /// The number of a tag's most recent digests that are recorded. Older ones are kept while a minimum resolves to them.
-const DIGESTS_MAX: usize = 32;
+pub(super) const DIGESTS_MAX: usize = 32;
 /// How long a date is queried again although Docker Hub reports none. It does so for private repositories, but also by
 /// mistake.
 const MISSING_DATE_RETRIES: u64 = 3_600_000;

@@ -10,7 +10,7 @@ use trow_api_spec::route::Route;
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
 use trow_raft_types::command::IMPORT_LEVEL;
-use trow_raft_types::{Reference, RepoName};
+use trow_raft_types::{Reference, RepoKind, RepoName};
 
 use super::link_grace::LinkGrace;
 use super::manifest::cache::{ManifestCache, ManifestKey};
@@ -164,6 +164,17 @@ impl Endpoints {
                  `trow cluster status`"
             );
             return Err(Error::new(Problem::Unsupported, why));
+        }
+        let is_change = match &route {
+            Route::Uploads(_) if method == Method::POST => !repairs_lost_blob(metadata, query)?,
+            Route::Manifest(..) | Route::Blob(..) => method == Method::PUT || method == Method::DELETE,
+            _ => false,
+        };
+        if is_change
+            && route.repo().is_some_and(|repo| repo.kind() == RepoKind::Local)
+            && let Some(rejection) = self.migrations.secondary_rejection()?
+        {
+            return Err(super::errors::from_rejection(rejection));
         }
         match route {
             Route::Catalog if reads => {

@@ -79,6 +79,7 @@ pub(crate) fn from_rejection(rejection: Rejection) -> Error {
             Error::new(Problem::SizeInvalid, "the blob already exists with a different size")
                 .detail(json!({ "known": known }))
         }
+        Rejection::Secondary { .. } => Error::new(Problem::Unsupported, rejection.to_string()),
         Rejection::Restoring => Error::new(Problem::Unavailable, rejection.to_string()),
         // The remaining rejections concern the cluster, so the client can only retry.
         other => {

@@ -68,7 +68,12 @@ impl Permissions {
         let Some(restriction) = self.caller.restriction() else { return shown };
         if shown.cluster.contains(&ClusterPermission::Admin) {
             (shown.can, shown.repos) = (vec![Verb::Push, Verb::Delete], vec!["**".to_owned()]);
-        } else if shown.cluster.contains(&ClusterPermission::Scan) && shown.can.is_empty() {
+        } else if shown
+            .cluster
+            .iter()
+            .any(|it| matches!(it, ClusterPermission::Scan | ClusterPermission::Replicate))
+            && shown.can.is_empty()
+        {
             (shown.can, shown.repos) = (vec![Verb::Pull], vec!["**".to_owned()]);
         }
         let is_usable = |verb: &Verb| match self.caller {

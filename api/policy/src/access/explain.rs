@@ -305,8 +305,8 @@ pub fn grantees(rules: &AccessRules, accounts: &Accounts, repo: &RepoName) -> Ve
 
 /// Returns whether a cluster permission of the rule allows `verb` on `repo`.
 fn implies(rule: &Rule, verb: Verb, repo: &RepoName) -> bool {
-    let needed = ClusterPermission::implying(verb, repo.kind().follows_access_rules());
-    rule.cluster.iter().any(|given| [needed, ClusterPermission::Admin].contains(given))
+    let needed = ClusterPermission::implying(verb, repo.kind());
+    rule.cluster.iter().any(|given| needed.contains(given) || *given == ClusterPermission::Admin)
 }
 
 /// Returns the callers within `who` to which the rule grants verbs, with those verbs. This is either all of

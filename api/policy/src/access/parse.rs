@@ -221,6 +221,11 @@ fn rule(r: &mut Reader, place: &FieldValue<'_>, issuers: &[String]) -> Option<Ru
             "would allow anyone to pull every image and to forge scan results: list the worker's account";
         r.error(&place.field, fields.at, why);
     }
+    if rule.who.contains(&Principal::Anyone) && rule.cluster.contains(&ClusterPermission::Replicate) {
+        let why =
+            "would allow anyone to pull every image and to read all accounts: list the secondary's account";
+        r.error(&place.field, fields.at, why);
+    }
     if rule.who.contains(&Principal::Anyone) && rule.can.contains(&Verb::Manage) {
         r.error(
             &place.field,

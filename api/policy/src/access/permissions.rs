@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use trow_raft_types::name::CACHED_PREFIX;
 use trow_raft_types::{RepoKind, RepoName, TagPatterns};
 
 use super::pattern::Placeholders;
@@ -100,7 +101,7 @@ impl Permissions {
             .applicable_rules()
             .filter(|_| is_open)
             .find(|rule| rule.allows(verb, repo, self.placeholders()));
-        rule.map(Rule::grant).or_else(|| self.cluster_rule(ClusterPermission::implying(verb, follows_rules)))
+        rule.map(Rule::grant).or_else(|| self.cluster_rule_for(verb, kind))
     }
 
     /// Returns whether [`Permissions::decide`] finds a grant.
@@ -123,6 +124,11 @@ impl Permissions {
         self.applicable_rules().find(gives).filter(|_| self.settings_allow(Verb::Pull)).map(Rule::grant)
     }
 
+    /// Returns the first rule whose cluster permission allows `verb` on every repository of one kind.
+    fn cluster_rule_for(&self, verb: Verb, kind: RepoKind) -> Option<Grant<'_>> {
+        ClusterPermission::implying(verb, kind).iter().find_map(|permission| self.cluster_rule(*permission))
+    }
+
     /// Returns whether the caller may perform `verb` on some repository that starts with `prefix`, which is empty
     /// or ends with a slash. Ignores `except`, and the patterns of a personal access token.
     pub fn may_below(&self, verb: Verb, prefix: &str) -> bool {
@@ -142,7 +148,8 @@ impl Permissions {
                         && (by_rules && self.rules.limits.pull || self.shared_rules().any(reaches))
             }
             _ => {
-                has_verb && (by_rules || self.cluster_rule(ClusterPermission::implying(verb, true)).is_some())
+                let kind = if prefix.starts_with(CACHED_PREFIX) { RepoKind::Cached } else { RepoKind::Local };
+                has_verb && (by_rules || self.cluster_rule_for(verb, kind).is_some())
             }
         }
     }
@@ -150,7 +157,7 @@ impl Permissions {
     /// Returns prefixes that cover every repository that the caller may pull from. They are sorted, and none is a
     /// prefix of another.
     pub fn pull_prefixes(&self) -> Vec<String> {
-        if self.cluster_rule(ClusterPermission::Scan).is_some() {
+        if self.cluster_rule_for(Verb::Pull, RepoKind::Local).is_some() {
             return vec![String::new()];
         }
         let own = self.caller.restriction().into_iter().flat_map(|restriction| &restriction.repos);
@@ -204,12 +211,12 @@ impl Permissions {
 }
 
 impl ClusterPermission {
-    /// Returns the weakest cluster permission that allows `verb` on every repository of one kind.
-    pub(super) fn implying(verb: Verb, follows_access_rules: bool) -> ClusterPermission {
-        if verb == Verb::Pull && follows_access_rules {
-            ClusterPermission::Scan
-        } else {
-            ClusterPermission::Admin
+    /// Returns the weakest cluster permissions that allow `verb` on every repository of one kind.
+    pub(super) fn implying(verb: Verb, kind: RepoKind) -> &'static [ClusterPermission] {
+        match (verb, kind) {
+            (Verb::Pull, RepoKind::Local) => &[ClusterPermission::Scan, ClusterPermission::Replicate],
+            (Verb::Pull, _) if kind.follows_access_rules() => &[ClusterPermission::Scan],
+            _ => &[ClusterPermission::Admin],
         }
     }
 }

@@ -64,7 +64,19 @@ impl DeclaredPolicy {
         match name {
             PolicyName::Access => AccessPolicy::parse(&self.text).map(drop),
             PolicyName::Retention => RetentionPolicy::parse(&self.text).map(drop),
-            PolicyName::Replication => ReplicationPolicy::parse(&self.text).map(drop),
+            PolicyName::Replication => match ReplicationPolicy::parse(&self.text)?.secondary() {
+                Some(rule) => {
+                    let why = "a secondary rule cannot be declared, because a sync could undo a promotion: set this \
+                               site's replication policy with `trow replication set`";
+                    Err(vec![Invalid {
+                        field: format!("rules.{}", rule.name),
+                        line: 1,
+                        column: 1,
+                        why: why.to_owned(),
+                    }])
+                }
+                None => Ok(()),
+            },
             PolicyName::Image => {
                 if let Some(converted) = image_policy::convert(&self.text)? {
                     (self.text, self.offset) = (converted, None);

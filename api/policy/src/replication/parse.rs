@@ -11,9 +11,27 @@ use crate::duration;
 use crate::yaml::reader::{FieldValue, Fields, Invalid, Reader};
 use crate::yaml::{Field, Node, Syntax, Value};
 
-const FIELDS: [&str; 11] =
-    ["mode", "from", "repos", "tags", "except", "highest", "prefix", "every", "max_lag", "catalog", "paused"];
+const FIELDS: [&str; 13] = [
+    "mode",
+    "from",
+    "to",
+    "repos",
+    "tags",
+    "except",
+    "highest",
+    "prefix",
+    "every",
+    "max_lag",
+    "catalog",
+    "paused",
+    "max_deletes",
+];
+/// The fields that select or rename images.
+const SELECTORS: [&str; 6] = ["repos", "tags", "except", "highest", "prefix", "catalog"];
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(3600);
+const SECONDARY_INTERVAL: Duration = Duration::from_secs(30);
+const SECONDARY_MAX_LAG: Duration = Duration::from_secs(300);
+const DEFAULT_MAX_DELETES: usize = 1000;
 /// The maximum length of a list of patterns. Repository patterns are matched on every miss.
 const PATTERNS_MAX: usize = 1000;
 const EMPTY: &str = "is empty: set a value or omit the field";
@@ -45,17 +63,44 @@ pub(super) fn policy(root: &Node) -> Result<ReplicationPolicy, Vec<Invalid>> {
 
 fn rule(r: &mut Reader, name: &str, place: &FieldValue<'_>) -> Option<Rule> {
     let fields = r.fields(place, &FIELDS)?;
-    r.require(&fields, "mode", "use copy or migrate");
-    r.require(&fields, "from", "name a remote from the nodes' settings");
+    r.require(&fields, "mode", "use copy, migrate or secondary");
+    let is_push = fields.has("to");
+    if !is_push {
+        r.require(&fields, "from", "name a remote from the nodes' settings, or push to one with `to`");
+    }
     let mode = r.not_empty(&fields, "mode", EMPTY);
-    let mode = r.one_of(mode, &[("copy", Mode::Copy), ("migrate", Mode::Migrate)]);
-    let remote = text(r, &fields, "from", NAME, |name| is_valid_name(name).then(|| name.to_owned()));
+    let mode =
+        r.one_of(mode, &[("copy", Mode::Copy), ("migrate", Mode::Migrate), ("secondary", Mode::Secondary)]);
+    let is_secondary = mode == Some(Mode::Secondary);
+    for place in SELECTORS.iter().filter(|_| is_secondary).filter_map(|key| fields.get(key)) {
+        r.error(&place.field, place.node.at, "a secondary copies everything: remove this field, or use copy");
+    }
+    let max_deletes = r.not_empty(&fields, "max_deletes", EMPTY).and_then(|place| {
+        if mode.is_some() && !is_secondary {
+            r.error(&place.field, place.node.at, "only a secondary deletes: remove this field");
+        }
+        r.integer(&place, 0, "a number such as 1000")
+    });
+    if let Some(place) = fields.get("to").filter(|_| mode.is_some_and(|mode| mode != Mode::Copy)) {
+        r.error(&place.field, place.node.at, "only copy can push: change the mode, or use `from`");
+    }
+    for place in ["from", "catalog"].iter().filter(|_| is_push).filter_map(|key| fields.get(key)) {
+        r.error(&place.field, place.node.at, "a rule with `to` reads only this registry: remove this field");
+    }
+    let remote = text(r, &fields, if is_push { "to" } else { "from" }, NAME, |name| {
+        is_valid_name(name).then(|| name.to_owned())
+    });
     let expected =
         "expected a lowercase repository pattern without a host or tag, such as team/app or team/**";
     let is_name =
         |text: &str| !text.contains(':') && (text.contains('*') || text.parse::<RepoName>().is_ok());
     let repos = list(r, &fields, "repos", expected, |text| text.parse().ok().filter(|_| is_name(text)));
-    let every = interval(r, &fields, "every").unwrap_or(DEFAULT_INTERVAL);
+    let every = interval(r, &fields, "every").unwrap_or(if is_secondary {
+        SECONDARY_INTERVAL
+    } else {
+        DEFAULT_INTERVAL
+    });
+    let least_lag = if is_secondary { SECONDARY_MAX_LAG } else { Duration::ZERO };
     let (max_lag, filter) = (interval(r, &fields, "max_lag"), filter(r, &fields));
     if filter.is_some() && mode == Some(Mode::Migrate) {
         r.error(
@@ -67,7 +112,8 @@ fn rule(r: &mut Reader, name: &str, place: &FieldValue<'_>) -> Option<Rule> {
     let rule = Rule {
         name: name.to_owned(),
         every,
-        max_lag: max_lag.unwrap_or(every.saturating_mul(3)),
+        max_lag: max_lag.unwrap_or(every.saturating_mul(3).max(least_lag)),
+        max_deletes: max_deletes.unwrap_or(DEFAULT_MAX_DELETES),
         is_paused: r.flag(fields.get("paused")).unwrap_or(false),
         may_read_catalog: r.flag(fields.get("catalog")).unwrap_or(true),
         repos: repos.unwrap_or_else(|| vec![Pattern::anything()]),
@@ -75,9 +121,10 @@ fn rule(r: &mut Reader, name: &str, place: &FieldValue<'_>) -> Option<Rule> {
         filter,
         mode: mode?,
         remote: remote?,
+        is_push,
     };
     if let Some(name) = rule.named_repos().find(|name| rule.local_name(name).is_none()) {
-        let why = format!("{name} does not start with prefix.source, or has no valid local name");
+        let why = format!("{name} does not start with prefix.source, or has no valid name at the target");
         r.error(&fields.path_of("repos"), fields.at, why);
     }
     Some(rule)

@@ -66,10 +66,31 @@ fn an_invalid_rule_names_its_field() {
         ("mode: copy, from: old, repos: ['app:v1']", "without a host or tag"),
         ("mode: copy, from: old, repos: [a/b], prefix: { source: c }", "does not start with prefix.source"),
         ("mode: copy, from: old, every: 0s", "at least one second"),
+        ("mode: copy", "rules.r.from: is missing"),
+        ("mode: copy, from: old, to: new", "rules.r.from: a rule with `to` reads only this registry"),
+        ("mode: migrate, to: new", "rules.r.to: only copy can push"),
+        ("mode: secondary, from: old, repos: [a]", "rules.r.repos: a secondary copies everything"),
+        ("mode: copy, from: old, max_deletes: 5", "only a secondary deletes"),
+        ("mode: secondary, from: old, max_deletes: -1", "expected a number"),
     ] {
         let error = parse(fields).unwrap_err();
         assert!(error.contains(expected), "{fields}: {error}");
     }
+}
+
+#[test]
+fn a_secondary_has_its_own_defaults_and_covers_every_repository() {
+    let rule = parse("mode: secondary, from: paris").unwrap();
+    assert_eq!((rule.every.as_secs(), rule.max_lag.as_secs(), rule.max_deletes), (30, 300, 1000));
+    assert!(rule.spec().is_secondary() && rule.source_name(&"a/b".parse().unwrap()).is_some());
+    assert_eq!(parse("mode: secondary, from: paris, every: 1h").unwrap().max_lag.as_secs(), 3 * 3600);
+}
+
+#[test]
+fn a_rule_that_pushes_renames_local_repositories_and_covers_none() {
+    let rule = parse("mode: copy, to: partner, prefix: { source: release, target: acme }").unwrap();
+    assert_eq!(rule.local_name("release/app").unwrap().as_str(), "acme/app");
+    assert!(rule.spec().is_push() && rule.source_name(&"acme/app".parse().unwrap()).is_none());
 }
 
 #[test]

@@ -17,6 +17,7 @@ use super::owner::{Owner, current_digest, drift_warning, policy_digest};
 use super::status::DeclarationStatus;
 use crate::error::AdminError;
 use crate::request::Request;
+use crate::secondary::{check_primary, is_shared_object};
 
 /// How long the leader waits for the policy of an override that is recorded, in milliseconds.
 const PENDING: u64 = 30_000;
@@ -104,7 +105,7 @@ pub(crate) struct ManualChange {
 }
 
 impl ManualChange {
-    /// Rejects the request if the policy is locked, unless the admin token overrides it.
+    /// Rejects the request if the policy is locked, unless the admin token overrides it, or if a secondary copies it.
     pub(crate) fn check<E, S: ?Sized>(
         r: &Request<E, S>,
         name: PolicyName,
@@ -118,7 +119,12 @@ impl ManualChange {
             Some(owner) if owner.is_locked && *r.permissions.caller() != Caller::Admin => {
                 Err(AdminError::Denied("only the admin token can override a declared policy".to_owned()))
             }
-            owner => Ok(ManualChange { name, owner }),
+            owner => {
+                if is_shared_object(&object) && !owner.as_ref().is_some_and(|owner| owner.is_locked) {
+                    check_primary(&r.metadata.local())?;
+                }
+                Ok(ManualChange { name, owner })
+            }
         }
     }
 

@@ -13,6 +13,7 @@ use trow_raft_types::{Digest, RecordChange, RecordClass, RecordKind, RecordName}
 
 use super::manual::Override;
 use crate::error::AdminError;
+use crate::secondary::{check_primary, is_shared_object};
 
 /// The source of an object. The key is its [`ObjectName`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -96,11 +97,17 @@ pub(super) fn current_digest(view: &View, name: PolicyName) -> Result<Option<Dig
     Ok(name.current(view)?.map(|row| policy_digest(&row.document)))
 }
 
-/// Rejects a change by hand to a locked object. Returns the source of any other declared object.
+/// Rejects a change by hand to a locked object, or to one that a secondary copies. Returns the source of any other
+/// declared object.
 pub(crate) fn check_unlocked(view: &View, name: &ObjectName) -> Result<Option<String>, AdminError> {
     match Owner::of(view, name)? {
         Some(owner) if owner.is_locked => Err(AdminError::Conflict(Owner::locked_message(name))),
-        owner => Ok(owner.filter(Owner::is_active).map(|owner| owner.source)),
+        owner => {
+            if is_shared_object(name) {
+                check_primary(view)?;
+            }
+            Ok(owner.filter(Owner::is_active).map(|owner| owner.source))
+        }
     }
 }
 

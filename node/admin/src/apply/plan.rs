@@ -16,6 +16,7 @@ use super::lease::Lease;
 use super::owner::Owner;
 use super::{Applier, Input};
 use crate::error::AdminError;
+use crate::secondary::{check_primary, is_shared_object};
 
 /// The order of the steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,7 +111,12 @@ impl Applier {
         let (mut planner, changed, accounts) = blocking(compare).await?;
         planner.check_policies(self, &changed, accounts).await?;
 
-        let Planner { view, mut plan, errors, .. } = planner;
+        let Planner { view, input, mut plan, errors, .. } = planner;
+        let is_shared =
+            |change: &ObjectChange| change.object.parse().is_ok_and(|name| is_shared_object(&name));
+        if !input.declaration.is_chart() && plan.changes.iter().any(is_shared) {
+            check_primary(&view)?;
+        }
         InvalidDeclaration::check(errors).map_err(|errors| AdminError::Conflict(errors.to_string()))?;
         if !plan.steps.is_empty() {
             self.metadata().check_level(RECORDS_LEVEL)?;
@@ -157,7 +163,9 @@ impl Planner {
             None if exists => "was made by hand".to_owned(),
             None => return Ok(Ok(Claim::Own)),
         };
-        Ok(match declaration.adopted.contains(name) {
+        // The primary may have synced the same values first.
+        let is_copy = declaration.is_chart() && is_shared_object(name) && self.view.is_secondary()?;
+        Ok(match is_copy || declaration.adopted.contains(name) {
             true => Ok(Claim::Adopted),
             false => Err(format!("{name} {origin}: to take it over, add {name} to `policies.confirm.adopt`")),
         })

@@ -41,6 +41,13 @@ impl Planner {
                     self.plan.skipped.push(why.to_owned());
                     true
                 }
+                // Even a finished rule is needed, for the record of what the old primary had.
+                PolicyName::Replication if ReplicationPolicy::load(&self.view)?.secondary().is_some() => {
+                    self.keep(&ObjectName::Policy(name));
+                    let why = "the replication policy is not applied while this site has a secondary rule";
+                    self.plan.skipped.push(why.to_owned());
+                    true
+                }
                 _ => false,
             };
             if !is_skipped && self.compare_policy(name, &policy)? {

@@ -152,7 +152,7 @@ fn declared_state(
 }
 
 /// Returns the `old` account with only the groups and the valid secrets that the `new` one has too.
-fn common_part(old: &Robot, new: &Robot, now: u64) -> Robot {
+pub(crate) fn common_part(old: &Robot, new: &Robot, now: u64) -> Robot {
     let reduce = |secret: &RobotSecret| {
         let is_valid = |robot: &Robot| robot.secrets_at(now).any(|it| it.hash == secret.hash);
         let expires_at = if is_valid(old) && !is_valid(new) { Some(REVOKED) } else { secret.expires_at };

@@ -9,6 +9,7 @@ use trow_api_admin::endpoints::repository::{RestoreDeletedImage, may_restore};
 use trow_api_admin::types::images::{ImageChanges, ImagePurgeResponse, TagHistoryEntry};
 use trow_api_admin::types::target::Target;
 use trow_api_policy::access::Verb;
+use trow_raft_types::{RepoKind, RepoName};
 
 use super::{BrowseError, Repositories, Viewer, image, quotas, serve};
 use crate::error::AdminError;
@@ -16,6 +17,7 @@ use crate::images::undelete::Limits;
 use crate::images::{delete, history, purge, undelete};
 use crate::replication;
 use crate::request::Request;
+use crate::secondary::check_primary;
 
 pub(crate) async fn delete(request: Request<DeleteImages, Repositories>) -> Result<ImageChanges, Response> {
     let Request { state, permissions, .. } = &request;
@@ -25,6 +27,7 @@ pub(crate) async fn delete(request: Request<DeleteImages, Repositories>) -> Resu
         require(&request, permissions.may(Verb::Delete, repo), &format!("deleting from {repo}"), "`delete`")?;
         require_admin(&request, query.image.reference.is_none(), "deleting a whole repository")?;
         require_admin(&request, query.force, "forcing a deletion")?;
+        check_writable(&request, repo)?;
         if !query.dry_run {
             replication::check_deletion(&state.replication, &query.image).await?;
         }
@@ -61,8 +64,14 @@ async fn restore<E>(
     request: &Request<E, Repositories>,
     query: UndeleteImages,
 ) -> Result<ImageChanges, BrowseError> {
+    check_writable(request, &query.image.repo)?;
     let (limits, _turn) = limits(request).await?;
     Ok(request.state.images.change(undelete::undelete(&request.steps(), limits, query)).await?)
+}
+
+/// Rejects a change of pushed images at a secondary, even in a dry run.
+fn check_writable<E>(request: &Request<E, Repositories>, repo: &RepoName) -> Result<(), AdminError> {
+    if repo.kind() == RepoKind::Local { check_primary(&request.metadata.local()) } else { Ok(()) }
 }
 
 pub(crate) async fn purge(r: Request<PurgeImages, Repositories>) -> Result<ImagePurgeResponse, AdminError> {

@@ -120,7 +120,10 @@ pub(super) fn changes(backup: &View, cluster: &View, keep: Keep) -> Result<Vec<C
     let (mut kept, mut overrides) = (BTreeSet::new(), Vec::new());
     let mut robots = BTreeMap::from_iter(backup.robots()?.into_iter().map(|(name, row)| (name, row.robot)));
     for (item, object) in objects(cluster)? {
-        let is_kept = object.is_kept(cluster, keep)?;
+        // Another replication policy would promote a secondary.
+        let is_promotion =
+            matches!(object, Object::Policy(PolicyName::Replication, _)) && backup.is_secondary()?;
+        let is_kept = object.is_kept(cluster, keep)? && !is_promotion;
         if let Object::Policy(name, _) = object {
             if override_outlasts_restore(backup, cluster, name)? {
                 continue;

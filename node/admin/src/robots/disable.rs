@@ -8,14 +8,17 @@ use trow_api_oci::auth::robot::DisabledSecret;
 use trow_api_oci::records::{self, Record as _, Update};
 use trow_api_policy::access::ROBOT_PREFIX;
 use trow_api_policy::access::teams::is_scoped_name;
+use trow_api_policy::declaration::ObjectName;
 use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::{RobotRow, StateError, View};
 use trow_raft_types::{Command, Outcome, Rejection, Robot, RobotSecret};
 
 use super::{ExistingName, scoped, unknown};
+use crate::apply::owner::Owner;
 use crate::error::AdminError;
 use crate::metadata::{Committed, READ_BEFORE_WRITE_TIMEOUT, accepted, propagate_access};
 use crate::request::{Request, parsed};
+use crate::secondary::check_primary;
 
 /// How often an account is read again because someone else has changed it.
 const ATTEMPTS_MAX: usize = 8;
@@ -26,19 +29,33 @@ pub(super) async fn disable(r: Request<DisableRobot>) -> Result<Committed<RobotD
         true => scoped::disable(&r.auth, &r.permissions, &name)
             .await
             .map(|(key, index)| (key, (index, Vec::new())))?,
-        false => disable_unscoped(&r.metadata, r.actor(), &name).await.map(|done| (name, done))?,
+        false => {
+            // A secondary has its own copy of an account that its chart declares.
+            if !Owner::of(&r.metadata.local(), &ObjectName::Robot(name.clone()))?
+                .is_some_and(|owner| owner.is_locked)
+            {
+                check_primary(&r.metadata.local())?;
+            }
+            disable_unscoped(&r.metadata, r.actor(), &name).await.map(|done| (name, done))?
+        }
     };
     let shared = others
         .iter()
         .map(|other| format!("{ROBOT_PREFIX}{other} had the same secret, and now rejects it too"));
-    let warnings = shared.chain(propagate_access(&r.metadata, index).await).collect();
+    let elsewhere = r.metadata.local().secondary_rule()?.map(|(_, rule)| {
+        format!(
+            "this site is a secondary, so the account still works at {}: disable it there too",
+            rule.remote()
+        )
+    });
+    let warnings = shared.chain(elsewhere).chain(propagate_access(&r.metadata, index).await).collect();
     tracing::info!(robot = name, index, "disabled robot account");
     let body = RobotDeletion { name: Some(format!("{ROBOT_PREFIX}{name}")), warnings, log_id: index };
     Ok(Committed { body, index })
 }
 
 /// Returns the log index of the change, and the other accounts that had one of the secrets.
-async fn disable_unscoped(
+pub(crate) async fn disable_unscoped(
     metadata: &Metadata,
     actor: &str,
     name: &str,
@@ -56,6 +73,17 @@ async fn disable_unscoped(
         Ok::<_, AdminError>(Update { changes, audit: None, result: () })
     };
     records::update(metadata, actor, record_secrets).await?;
+    let (index, mut others) = reject_disabled_secrets(metadata, actor).await?;
+    others.retain(|holder| holder != name);
+    Ok((index, others))
+}
+
+/// Makes every account reject the secrets that are recorded as disabled. Returns a log index from which they do, and the
+/// accounts that had one.
+pub(crate) async fn reject_disabled_secrets(
+    metadata: &Metadata,
+    actor: &str,
+) -> Result<(u64, Vec<String>), AdminError> {
     let mut others = Vec::new();
     // Another account may have one of the secrets too, for example during an overlap. The last round finds none.
     for _ in 0..ATTEMPTS_MAX {
@@ -69,11 +97,11 @@ async fn disable_unscoped(
                 metadata.propose(actor, Command::PutRobot { name: holder.clone(), base, robot }).await?;
             if !matches!(applied.outcome, Outcome::Rejected(Rejection::RevisionDiffers { .. })) {
                 accepted(applied)?;
-                others.extend((holder != name).then_some(holder));
+                others.push(holder);
             }
         }
     }
-    Err(AdminError::Conflict(format!("{ROBOT_PREFIX}{name} was changed concurrently: try again")))
+    Err(AdminError::Conflict("a robot account was changed concurrently: try again".to_owned()))
 }
 
 /// Returns the accounts that do not yet reject a disabled secret, as they must become.

@@ -34,7 +34,7 @@ const ACCOUNTS_MAX: u64 = 100;
 /// The number of accounts in a scope, which is the key. It changes atomically with the accounts.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-struct ScopeUsage {
+pub(crate) struct ScopeUsage {
     accounts: u64,
     #[serde(flatten)]
     unknown: UnknownFields,

@@ -27,7 +27,7 @@ const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The TUF metadata of a refreshed root. The key is the root's name. Reviews do not need to parse it.
 #[derive(Serialize, Deserialize)]
-pub(super) struct StoredTuf(TufMetadata);
+pub(crate) struct StoredTuf(TufMetadata);
 
 impl Record for StoredTuf {
     const KIND: RecordKind =
@@ -57,6 +57,10 @@ impl TrustRoots {
     }
 
     async fn refresh_due(&self) -> Result<(), AdminError> {
+        // A secondary has the roots of its primary.
+        if self.metadata.local().is_secondary()? {
+            return Ok(());
+        }
         let this = self.clone();
         let used = blocking(move || this.used(&this.metadata.local())).await?;
         for root in BUILT_IN.iter().filter(|root| used.contains(root.name) && !self.registries.is_offline()) {

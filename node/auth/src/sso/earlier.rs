@@ -119,7 +119,7 @@ impl Sso {
 
     async fn users_with_earlier_tokens(&self) -> Result<HashMap<String, u64>, StateError> {
         let (view, mut found) = (self.metadata().local(), HashMap::new());
-        if view.record_summary(EarlierTokens::KIND)?.count == 0 {
+        if view.record_summary(EarlierTokens::KIND)?.count == 0 || view.is_secondary()? {
             return Ok(found);
         }
         let scan = move || {

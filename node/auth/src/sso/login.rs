@@ -64,6 +64,10 @@ impl From<UpdateError> for LoginError {
             UpdateError::Rejected(Rejection::TooMany { limit }) => LoginError::Rejected(format!(
                 "this registry has the maximum of {limit} users. An administrator can remove some with `trow sso delete`"
             )),
+            UpdateError::Rejected(Rejection::Secondary { primary }) => LoginError::Rejected(format!(
+                "this registry is a read-only secondary of {primary}, so it has no single sign-on: log in there, or \
+                 use a personal access token, a local user or the admin token here"
+            )),
             UpdateError::State(_) => LoginError::Unavailable("failed to read the metadata store".to_owned()),
             other => LoginError::Unavailable(format!("failed to store the login: {other}")),
         }
@@ -88,6 +92,9 @@ impl Sso {
     /// # Errors
     /// Fails if there is no login provider, or its endpoints are unknown.
     pub async fn authorization_url(&self, attempt: &LoginAttempt) -> Result<String, LoginError> {
+        if let Some(rejection) = self.metadata().local().secondary_rejection()? {
+            return Err(UpdateError::from(rejection).into());
+        }
         let rules = self.0.auth.parts().rules.get()?;
         let (provider, login) = login_provider(&rules)?;
         let endpoints = self

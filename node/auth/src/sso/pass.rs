@@ -16,7 +16,9 @@ use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::clock;
 use trow_raft_types::command::SYSTEM;
+use trow_raft_types::limits::RECORD_CHANGES_MAX;
 
+use super::earlier::EarlierTokens;
 use super::refresh::Outcome;
 use super::{READ_TIMEOUT, Sso, millis};
 
@@ -97,6 +99,12 @@ impl Sso {
             return Ok(());
         }
         let (view, this) = (self.metadata().read(READ_TIMEOUT).await?, self.clone());
+        if view.is_secondary()? {
+            drop(view);
+            history.failures.clear();
+            self.forget_all().await?;
+            return self.store_status(&history.failures, Duration::ZERO).await;
+        }
         let Work { mut due, unneeded, too_long } = blocking(move || this.find_work(&view)).await?;
         for id in &too_long {
             self.limit_login_age(id).await?;
@@ -209,6 +217,23 @@ impl Sso {
             Ok::<_, UpdateError>(Update { changes, audit: None, result: () })
         };
         records::update(self.metadata(), SYSTEM, plan).await.map(drop)
+    }
+
+    /// Deletes all refresh tokens, because the users of a secondary are its primary's.
+    async fn forget_all(&self) -> Result<(), UpdateError> {
+        let plan = |view: &View| {
+            let mut changes = Vec::new();
+            for kind in [RefreshToken::KIND, EarlierTokens::KIND] {
+                view.scan_records(kind, "", &mut |id, row| {
+                    changes.push(kind.change(id, row.revision, None));
+                    Ok(())
+                })?;
+            }
+            changes.truncate(if view.is_secondary()? { RECORD_CHANGES_MAX } else { 0 });
+            Ok::<_, UpdateError>(Update { result: changes.is_empty(), changes, audit: None })
+        };
+        while !records::update(self.metadata(), SYSTEM, plan).await?.0 {}
+        Ok(())
     }
 
     /// Applies a new or shorter `auth.sso.max_login_age` to a user, whether or not the provider responds.

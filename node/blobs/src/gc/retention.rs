@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use trow_api_policy::retention::RetentionPolicy;
 use trow_api_policy::retention::plan::{Clock, PendingDeletion, Plan, plan};
 use trow_raft_types::limits::STEP;
-use trow_raft_types::{Command, Reference, RepoName};
+use trow_raft_types::{Command, Reference, RepoKind, RepoName};
 
 use super::Settings;
 use super::in_use::{self, ListWorkloads};
@@ -29,8 +29,14 @@ pub async fn run(
             let (rules, repo) = (rules.clone(), repo.clone());
             let clock = Clock { now: SystemTime::now(), grace: settings.grace };
             steps.read(move |view| {
+                // A secondary receives the deletions of its primary's retention.
+                let is_copied = repo.kind() == RepoKind::Local && view.is_secondary()?;
                 let is_current = view.retention_revision()? == revision;
-                let plan = if is_current { plan(view, &rules, &repo, clock)? } else { Plan::default() };
+                let plan = if is_current && !is_copied {
+                    plan(view, &rules, &repo, clock)?
+                } else {
+                    Plan::default()
+                };
                 Ok((plan, view.applied()?))
             })
         };

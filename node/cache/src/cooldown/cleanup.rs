@@ -73,7 +73,9 @@ pub(super) fn expired(view: &View, now: u64) -> Result<Vec<RecordChange>, StateE
     if view.record(Converted::KIND, "")?.is_none() {
         return Ok(changes);
     }
-    for (key, Stored { revision, value }) in all::<Approval>(view)? {
+    // A secondary has the approvals of its primary.
+    let approvals = if view.is_secondary()? { Vec::new() } else { all::<Approval>(view)? };
+    for (key, Stored { revision, value }) in approvals {
         let Some((name, Reference::Digest(digest))) = parse_key(&key) else { continue };
         let age = Releases { view, name: &name, now }.age(digest, Consumer::New)?;
         let is_known =

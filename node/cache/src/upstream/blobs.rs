@@ -97,7 +97,7 @@ fn request<'a>(
     headers: HeaderMap,
 ) -> RegistryRequest<'a> {
     let path = format!("blobs/{digest}");
-    RegistryRequest { method, kind: RequestKind::Blob, name, path, query: String::new(), headers }
+    RegistryRequest { method, kind: RequestKind::Blob, name, path, query: String::new(), headers, push: None }
 }
 
 /// Parses the first offset and the total size from a `Content-Range` such as `bytes 5-9/10`.

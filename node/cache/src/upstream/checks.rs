@@ -27,7 +27,7 @@ impl Registries {
         url.set_query(None);
         url.set_path("/v2/");
         let request =
-            Request { method: Method::HEAD, url, headers: HeaderMap::new(), authorization: None, form: None };
+            Request { method: Method::HEAD, url, headers: HeaderMap::new(), authorization: None, body: None };
         drop(transport.send(RequestKind::Probe, &request).await);
     }
 
@@ -43,8 +43,15 @@ impl Registries {
     /// Checks that the registry accepts the credentials at all, as `docker login` does. `name` selects them.
     pub(super) async fn check_login(&self, name: &UpstreamName) -> Result<(), UpstreamError> {
         let (path, query, headers) = Default::default();
-        let request =
-            RegistryRequest { method: Method::GET, kind: RequestKind::Probe, name, path, query, headers };
+        let request = RegistryRequest {
+            method: Method::GET,
+            kind: RequestKind::Probe,
+            name,
+            path,
+            query,
+            headers,
+            push: None,
+        };
         self.registry(name)?.get(request).await.map(drop)
     }
 }

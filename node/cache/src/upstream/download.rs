@@ -48,7 +48,7 @@ impl Transport {
             url: base,
             headers: HeaderMap::new(),
             authorization: None,
-            form: None,
+            body: None,
         };
         let response = self.follow(kind, request).await?;
         match response.status() {

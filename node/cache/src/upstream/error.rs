@@ -85,7 +85,7 @@ impl UpstreamError {
     }
 
     /// Returns the requested delay if this is a rate limit.
-    pub(super) fn rate_limit_delay(&self) -> Option<Duration> {
+    pub fn rate_limit_delay(&self) -> Option<Duration> {
         match self {
             UpstreamError::Unavailable { cause: UnavailableCause::RateLimited, retry, .. } => Some(*retry),
             _ => None,

@@ -58,6 +58,7 @@ impl ListRequest<'_> {
             path: self.path.clone(),
             query: page.query.clone(),
             headers: HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(self.accept))]),
+            push: None,
         };
         self.registry.exchange(request).await
     }

@@ -17,7 +17,7 @@ use super::registry::{Registry, RegistryRequest, RegistryResponse, needs_get};
 /// The largest manifest, in bytes.
 const BYTES_MAX: usize = 4 << 20;
 /// All manifest media types, as container runtimes request them.
-const ACCEPTED: &str = "application/vnd.oci.image.index.v1+json, \
+pub(super) const ACCEPTED: &str = "application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.oci.image.manifest.v1+json, \
     application/vnd.docker.distribution.manifest.v2+json, */*";
 const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
@@ -165,6 +165,7 @@ fn request<'a>(method: Method, name: &'a UpstreamName, reference: &Reference) ->
         path: format!("manifests/{reference}"),
         query: String::new(),
         headers: HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(ACCEPTED))]),
+        push: None,
     }
 }
 

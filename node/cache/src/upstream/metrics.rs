@@ -33,6 +33,8 @@ pub(super) enum RequestKind {
     Referrers,
     /// The list of repositories. The request's repository selects only the credentials.
     Catalog,
+    /// A page of a primary's inventory, policies or accounts. The request's path is absolute.
+    Inventory,
     /// The date of a tag, from Docker Hub's own API.
     ReleaseDate,
     /// A file of the TUF repository that publishes a trust root.
@@ -51,6 +53,7 @@ impl RequestKind {
             RequestKind::Tags => "tags",
             RequestKind::Referrers => "referrers",
             RequestKind::Catalog => "catalog",
+            RequestKind::Inventory => "inventory",
             RequestKind::ReleaseDate => "release_date",
             RequestKind::TrustRoot => "trust_root",
         }

@@ -1,13 +1,14 @@
 //! The client for one upstream registry, with rate limiting and authentication.
 //!
-//! Once a request has a permit, it completes within twice the timeout, including tokens and redirects.
+//! Once a request has a permit, it completes within twice the timeout, including tokens and redirects. The upload of
+//! a blob may take longer while it makes progress.
 
 mod outcome;
 mod status;
 
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -27,9 +28,10 @@ use super::error::{RETRY, UnavailableCause, UpstreamError};
 use super::limit_headers::{is_reserve_reached, renewal};
 use super::metrics::{InFlight, RequestKind};
 use super::rate_limit::{Permit, RateLimited, RateLimiter, RequestClass};
+use super::request_body::RequestBody;
 use super::settings::Purpose;
 use super::throttle::{self, Throttle};
-use super::token_service::{CATALOG, NO_SCOPE};
+use super::token_service::{CATALOG, FOR_PUSH, NO_SCOPE, basic};
 use super::tokens::Tokens;
 use super::transport::{Request, Transport};
 use super::via::ViaName;
@@ -50,6 +52,16 @@ pub(super) struct RegistryRequest<'a> {
     /// The URL-encoded query, which may be empty.
     pub(super) query: String,
     pub(super) headers: HeaderMap,
+    /// Set for the requests of a push, which all use a token that allows it.
+    pub(super) push: Option<Push>,
+}
+
+/// What a request of a push adds.
+#[derive(Default)]
+pub(super) struct Push {
+    /// The URL of an upload, which replaces the path and the query.
+    pub(super) url: Option<Url>,
+    pub(super) body: Option<RequestBody>,
 }
 
 /// A response whose body has not been read yet.
@@ -156,7 +168,9 @@ impl Registry {
         let permit = (permit, self.transport.meter.in_flight(&self.transport.host));
         let sending = Box::pin(self.send_authorized(request, class));
         let sent_at = Instant::now();
-        let sent = timeout(self.transport.settings.timeout * 2, sending).await.unwrap_or_else(|_| {
+        let is_upload = matches!(request.push, Some(Push { body: Some(RequestBody::Blob { .. }), .. }));
+        let limit = if is_upload { Duration::MAX } else { self.transport.settings.timeout * 2 };
+        let sent = timeout(limit, sending).await.unwrap_or_else(|_| {
             self.transport.clients.discard_pools(Instant::now());
             Err(UpstreamError::unreachable(&self.transport.host, "timed out"))
         });
@@ -231,16 +245,32 @@ impl Registry {
         class: RequestClass,
         login: Option<Credential>,
     ) -> Result<Response, UpstreamError> {
+        let url_of = |path: &str| {
+            let mut url = self.transport.endpoint.clone();
+            url.set_path(&format!("{}{path}", url.path().trim_end_matches('/')));
+            url.set_query(Some(request.query.as_str()).filter(|query| !query.is_empty()));
+            url
+        };
         let (scope, path) = match request.kind {
+            // Trow's admin API accepts a password, and needs no token.
+            RequestKind::Inventory => {
+                return self
+                    .send(request, class, url_of(&request.path), login.as_ref().and_then(basic))
+                    .await;
+            }
             RequestKind::Catalog => (CATALOG, CATALOG.to_owned()),
             _ if request.path.is_empty() => (NO_SCOPE, String::new()),
             _ => (request.name.repo().as_str(), format!("{}/{}", request.name.repo(), request.path)),
         };
+        let scope = &format!("{scope}{}", if request.push.is_some() { FOR_PUSH } else { "" });
+        let url = match request.push.as_ref().and_then(|push| push.url.clone()) {
+            // The registry chooses this URL, so credentials follow it only within its own origin.
+            Some(url) if url.origin() != self.transport.endpoint.origin() => {
+                return self.send(request, class, url, None).await;
+            }
+            url => url.unwrap_or_else(|| url_of(&format!("/v2/{path}"))),
+        };
         let header = self.tokens.header(scope, login.as_ref()).await?;
-        let mut url = self.transport.endpoint.clone();
-        let base = url.path().trim_end_matches('/');
-        url.set_path(&format!("{base}/v2/{path}"));
-        url.set_query(Some(request.query.as_str()).filter(|query| !query.is_empty()));
         let mut response = self.send(request, class, url.clone(), header.clone()).await?;
         let is_refused =
             response.status() == StatusCode::UNAUTHORIZED && !self.transport.is_redirected(&response);
@@ -294,7 +324,8 @@ impl Registry {
         if self.transport.settings.purpose != Purpose::Cache {
             headers.insert(trow_api_oci::http::headers::REPLICATION, HeaderValue::from_static("1"));
         }
-        let http = Request { method: request.method.clone(), url, headers, authorization, form: None };
+        let body = request.push.as_ref().and_then(|push| push.body.clone());
+        let http = Request { method: request.method.clone(), url, headers, authorization, body };
         let response = self.transport.follow(request.kind, http).await?;
         if self.transport.settings.purpose != Purpose::Background {
             self.limiter.record_response(class, response.status(), response.headers());
@@ -360,11 +391,7 @@ impl Registry {
         UpstreamError::bad(&self.transport.host, why)
     }
 
-    pub(super) fn unavailable(
-        &self,
-        why: impl std::fmt::Display,
-        retry: std::time::Duration,
-    ) -> UpstreamError {
+    pub(super) fn unavailable(&self, why: impl std::fmt::Display, retry: Duration) -> UpstreamError {
         UpstreamError::unavailable(&self.transport.host, why, retry)
     }
 }

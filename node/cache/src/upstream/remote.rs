@@ -1,18 +1,23 @@
-//! The client for a remote: a registry that replication rules copy from.
+//! The client for a remote: a registry that replication rules copy from or to.
 //!
 //! Each remote has its own connections, tokens and limits, so the pull-through cache never uses its credentials.
 
 mod lists;
+mod push;
 
 use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::{HeaderMap, Method};
 use tokio_util::sync::CancellationToken;
 use trow_api_oci::migration::Progress;
 use trow_api_spec::{Host, UpstreamName};
 use trow_raft_types::{Digest, Reference, RepoName};
 
+use super::metrics::RequestKind;
+use super::registry::RegistryRequest;
+pub use super::request_body::OpenBlob;
 use super::{
     BlobStream, EgressProblem, EgressProblemKind, HostSettings, Manifest, ManifestInfo, Purpose, Registries,
     UpstreamError, UpstreamSettings, ViaName,
@@ -22,6 +27,9 @@ use super::{
 const RELAY_CONCURRENCY: u64 = 1365;
 /// The longest timeout for relaying, because a client is waiting.
 const RELAY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The maximum size of a response from the admin API of a primary, in bytes.
+const ADMIN_RESPONSE_MAX: usize = 16 << 20;
 
 /// The settings of one remote.
 #[derive(Clone, Debug, PartialEq)]
@@ -175,6 +183,26 @@ impl Remote {
         Ok(lists::lacks_referrers_api(&*self.registries.registry(&name)?, &name, subject).await)
     }
 
+    /// Reads from the admin API of a remote that is a Trow cluster. `uri` is an absolute path with an encoded query.
+    pub async fn read_admin_api(&self, uri: &str) -> Result<Option<Bytes>, UpstreamError> {
+        let (name, (path, query)) = (
+            self.name_of(&"catalog".parse().expect("a valid name"))?,
+            uri.split_once('?').unwrap_or((uri, "")),
+        );
+        let request = RegistryRequest {
+            method: Method::GET,
+            kind: RequestKind::Inventory,
+            name: &name,
+            path: path.to_owned(),
+            query: query.to_owned(),
+            headers: HeaderMap::new(),
+            push: None,
+        };
+        let registry = self.registries.registry(&name)?;
+        let result = async { registry.read(registry.get(request).await?, ADMIN_RESPONSE_MAX).await };
+        self.found_at(result.await, path)
+    }
+
     /// Checks that the remote accepts the credentials at all, as `docker login` does. `repo` selects them.
     pub async fn check_login(&self, repo: &RepoName) -> Result<(), UpstreamError> {
         match self.found(self.registries.check_login(&self.name_of(repo)?).await, "") {
@@ -202,6 +230,15 @@ impl Remote {
         result: Result<T, UpstreamError>,
         path: impl Display,
     ) -> Result<Option<T>, UpstreamError> {
+        self.found_at(result, format_args!("/v2/{path}"))
+    }
+
+    /// Like [`Self::found`], for an absolute path.
+    fn found_at<T>(
+        &self,
+        result: Result<T, UpstreamError>,
+        path: impl Display,
+    ) -> Result<Option<T>, UpstreamError> {
         let mut error = match result {
             Ok(value) => return Ok(Some(value)),
             Err(error) => error,
@@ -220,7 +257,7 @@ impl Remote {
                 "its name leads to this cluster; set connect_to",
                 1,
             );
-        *why = format!("{renamed} (request: /v2/{path}){advice}");
+        *why = format!("{renamed} (request: {path}){advice}");
         Err(error)
     }
 }

@@ -2,12 +2,13 @@
 //!
 //! The registry chooses its token service in a challenge. Credentials are therefore sent only to a service that
 //! has the registry's origin, is known to belong to the registry, or is listed in the `realms` setting. Tokens
-//! are scoped to pulling one repository, or to reading the catalog.
+//! are scoped to pulling from or pushing to one repository, or to reading the catalog.
 
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use reqwest::Url;
 use serde::Deserialize;
@@ -18,6 +19,7 @@ use super::credentials::Credential;
 use super::error::{RETRY, UnavailableCause, UpstreamError};
 use super::limit_headers::retry_after;
 use super::metrics::RequestKind;
+use super::request_body::RequestBody;
 use super::settings::Purpose;
 use super::transport::{Request, Transport, host_port};
 
@@ -26,6 +28,9 @@ pub(super) const CATALOG: &str = "_catalog";
 
 /// Stands for no repository, in a request that only checks the login.
 pub(super) const NO_SCOPE: &str = "_none";
+
+/// Follows the name of a repository to ask for the permission to push.
+pub(super) const FOR_PUSH: &str = " push";
 
 /// The usual scope for the catalog.
 const CATALOG_SCOPE: &str = "registry:catalog:*";
@@ -55,12 +60,15 @@ struct TokenReply {
     expires_in: Option<u64>,
 }
 
-/// Returns the scope for pulling `repository`.
+/// Returns the scope for pulling `repository`, or for pushing to it.
 pub(super) fn scope_of(repository: &str) -> Option<String> {
     match repository {
         NO_SCOPE => None,
         CATALOG => Some(CATALOG_SCOPE.to_owned()),
-        _ => Some(format!("repository:{repository}:pull")),
+        _ => Some(match repository.strip_suffix(FOR_PUSH) {
+            Some(repository) => format!("repository:{repository}:pull,push"),
+            None => format!("repository:{repository}:pull"),
+        }),
     }
 }
 
@@ -181,7 +189,10 @@ fn request(realm: &Url, service: Option<&str>, scope: Option<&str>, login: Optio
             url.query_pairs_mut().extend_pairs(parameters);
         }
     }
-    Request { method, url, headers: HeaderMap::new(), authorization: login.and_then(basic), form }
+    let content_type = (CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
+    let headers = HeaderMap::from_iter(form.is_some().then_some(content_type));
+    let body = form.map(|form| RequestBody::Bytes(form.into()));
+    Request { method, url, headers, authorization: login.and_then(basic), body }
 }
 
 /// Returns the `Authorization` header for a user name and password, or `None` for a refresh token.

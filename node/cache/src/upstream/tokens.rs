@@ -15,7 +15,7 @@ use trow_api_spec::UpstreamName;
 use super::challenge::Challenge;
 use super::credentials::Credential;
 use super::error::UpstreamError;
-use super::token_service::{self, CATALOG, Token, basic, scope_of};
+use super::token_service::{self, CATALOG, FOR_PUSH, Token, basic, scope_of};
 use super::transport::{Transport, host_port};
 
 /// The maximum number of repositories with cached tokens.
@@ -125,8 +125,9 @@ impl Tokens {
         let key = repository;
         // The registry may know the repository by a longer name. But the challenge may also be an earlier one, for
         // another repository.
-        let repository = scope_repository(challenge).filter(|theirs| theirs.ends_with(key)).unwrap_or(key);
-        let scope = scope.or_else(|| scope_of(repository));
+        let (name, action) = key.strip_suffix(FOR_PUSH).map_or((key, ""), |name| (name, FOR_PUSH));
+        let repository = scope_repository(challenge).filter(|theirs| theirs.ends_with(name)).unwrap_or(name);
+        let scope = scope.or_else(|| scope_of(&format!("{repository}{action}")));
         self.get(TokenRequest { key, scope, challenge, rejected }, login).await
     }
 

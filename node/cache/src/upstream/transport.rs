@@ -7,10 +7,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION};
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST, LOCATION};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use reqwest::{Response, Url};
-use tokio::time::timeout;
 use trow_api_spec::Host;
 use trow_tls::handshake_error;
 
@@ -19,6 +18,7 @@ use super::dns::{ForbiddenAddress, ProxyCheckError};
 use super::egress::{Egress, Obstacle};
 use super::error::{RETRY, UpstreamError};
 use super::metrics::{RequestKind, UpstreamMetrics};
+use super::request_body::{Activity, RequestBody};
 use super::settings::HostSettings;
 
 /// The maximum number of redirects to follow.
@@ -42,8 +42,7 @@ pub(super) struct Request {
     pub(super) headers: HeaderMap,
     /// The `Authorization` header, which is sent only to the first origin.
     pub(super) authorization: Option<HeaderValue>,
-    /// The form body, for token services that require one.
-    pub(super) form: Option<String>,
+    pub(super) body: Option<RequestBody>,
 }
 
 impl Transport {
@@ -105,6 +104,19 @@ impl Transport {
         Err(self.bad(format_args!("redirects more than {REDIRECTS_MAX} times")))
     }
 
+    /// Returns the URL in the `Location` of a response, to which an upload continues.
+    pub(super) fn upload_target(&self, response: &Response) -> Result<Url, UpstreamError> {
+        let location = response
+            .headers()
+            .get(LOCATION)
+            .ok_or_else(|| self.bad("started an upload without a Location"))?;
+        let mut from = response.url().clone();
+        if !self.is_redirected(response) {
+            let _ = from.set_port(self.endpoint.port());
+        }
+        self.redirect_target(&from, location)
+    }
+
     fn redirect_target(&self, from: &Url, location: &HeaderValue) -> Result<Url, UpstreamError> {
         let target = location.to_str().ok().and_then(|location| from.join(location).ok());
         let is_plain = |url: &Url| url.has_host() && url.username().is_empty() && url.password().is_none();
@@ -152,11 +164,12 @@ impl Transport {
             authorization.set_sensitive(true);
             sent = sent.header(AUTHORIZATION, authorization);
         }
-        if let Some(form) = &request.form {
-            sent = sent.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form.clone());
+        let activity = Activity::default();
+        if let Some(body) = &request.body {
+            sent = sent.header(CONTENT_LENGTH, body.len()).body(body.open(&activity));
         }
         let sent_at = Instant::now();
-        match timeout(limit, sent.send()).await {
+        match activity.timeout(limit, sent.send()).await {
             Ok(Ok(response))
                 if is_proxied && response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED =>
             {

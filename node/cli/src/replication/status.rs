@@ -1,7 +1,7 @@
 //! `trow replication status`.
 
 use trow_api_admin::endpoints::replication::GetReplicationStatus;
-use trow_api_admin::text::{human_bytes, human_duration, is_deceptive, pluralize};
+use trow_api_admin::text::{human_bytes, is_deceptive, pluralize};
 use trow_api_admin::types::replication::{Phase, ReplicationStatus, RuleStatus};
 
 use crate::common::Common;
@@ -19,24 +19,25 @@ fn text(status: &ReplicationStatus) -> String {
     if status.rules.is_empty() {
         return format!("{stale}There are no replication rules.");
     }
-    let mut table = Table::new(["RULE", "MODE", "FROM", "PHASE", "REPOSITORIES", "WAITING", "FAILED", "LAG"])
-        .droppable(&["FROM", "MODE", "REPOSITORIES"]);
+    let remote = if status.rules.iter().any(|rule| rule.pushes) { "REMOTE" } else { "FROM" };
+    let mut table = Table::new(["RULE", "MODE", remote, "PHASE", "REPOSITORIES", "WAITING", "FAILED", "LAG"])
+        .droppable(&["FROM", "REMOTE", "MODE", "REPOSITORIES"]);
     for rule in &status.rules {
         table.row([
             rule.name.clone(),
             rule.mode.clone(),
-            rule.remote.clone(),
+            if rule.pushes { format!("to {}", rule.remote) } else { rule.remote.clone() },
             rule.phase.as_str().to_owned(),
             format!("{}/{}", rule.repositories_done, rule.repositories),
             rule.waiting.to_string(),
             rule.failed.to_string(),
-            if rule.phase == Phase::Finished { "-".to_owned() } else { human_duration(rule.lag_ms) },
+            rule.lag().unwrap_or_else(|| "-".to_owned()),
         ]);
     }
     format!("{stale}{table}\n\n{}", status.rules.iter().map(details).collect::<Vec<_>>().join("\n\n"))
 }
 
-fn details(rule: &RuleStatus) -> String {
+pub(super) fn details(rule: &RuleStatus) -> String {
     let RuleStatus { name, .. } = rule;
     let mut lines = vec![format!(
         "{name}: copied {}, {} and {}; {}.",
@@ -48,7 +49,8 @@ fn details(rule: &RuleStatus) -> String {
     match (rule.phase, &rule.caught_up_at) {
         (Phase::Finished, _) => {}
         (Phase::Held, _) => lines.push(format!(
-            "Held, because the cluster was restored or recovered. To continue, run `trow replication approve {name}`."
+            "Held, because {}. To continue, run `trow replication approve {name}`.",
+            rule.hold_reason()
         )),
         (_, time) if rule.failed > 0 => lines.push(format!(
             "Not caught up, because of {}. {}",

@@ -36,6 +36,9 @@ struct Report {
     /// The worst first.
     findings: Vec<Finding>,
     notes: Vec<String>,
+    /// Whether finishing the rule promotes this site.
+    #[serde(skip)]
+    is_secondary: bool,
 }
 
 /// Verifies a rule of `policy`, or of the current policy if that is empty.
@@ -44,7 +47,7 @@ pub(super) fn verify(rule: &str, policy: String, common: &Common) -> Result<(), 
     block_on(compare(&client, rule, policy))?.print(common, "")
 }
 
-pub(super) fn finish(rule: &str, force: bool, common: &Common) -> Result<(), Failure> {
+pub(super) fn finish(rule: &str, force: bool, is_secondary: bool, common: &Common) -> Result<(), Failure> {
     const UNFINISHED: &str = "The rule is not finished.";
     let client = common.server.client()?;
     let report = block_on(async {
@@ -56,7 +59,7 @@ pub(super) fn finish(rule: &str, force: bool, common: &Common) -> Result<(), Fai
         }
         if report.complete != Some(false) {
             client.call(FinishRule { rule: rule.to_owned(), revision }).await?;
-            report.finished = true;
+            (report.finished, report.is_secondary) = (true, is_secondary);
         }
         Ok(report)
     })?;
@@ -151,8 +154,12 @@ impl Report {
                 .map(|counts| format!("{}; {} to copy.", summary(counts), human_bytes(counts.bytes_to_copy))),
         );
         match (self.finished, self.complete) {
+            (true, _) if self.is_secondary => lines.push(format!(
+                "The rule {} is finished. This site is promoted, and accepts changes.",
+                self.rule
+            )),
             (true, _) => {
-                lines.push(format!("The rule {} is finished, and no longer contacts the source.", self.rule))
+                lines.push(format!("The rule {} is finished, and no longer contacts its remote.", self.rule))
             }
             (false, Some(true)) => lines.push("Everything has arrived.".to_owned()),
             _ => {}
@@ -162,9 +169,11 @@ impl Report {
 }
 
 fn summary(counts: &VerifyCounts) -> String {
-    let VerifyCounts { same, changed_here, missing, broken_at_source, unsupported, failed, .. } = counts;
+    let VerifyCounts { same, changed_here, extra, missing, broken_at_source, unsupported, failed, .. } =
+        counts;
+    let extra = if *extra > 0 { format!("{extra} extra, ") } else { String::new() };
     format!(
-        "{same} same, {changed_here} changed here, {missing} missing, {broken_at_source} broken at source, \
+        "{same} same, {changed_here} changed here, {extra}{missing} missing, {broken_at_source} broken at source, \
          {unsupported} unsupported, {failed} failed"
     )
 }

@@ -16,7 +16,7 @@ pub(super) fn is_referrers_tag(reference: &Reference, target: &Digest) -> bool {
 }
 
 /// Returns the tags under which clients keep the attachments of a manifest.
-fn tags(subject: &Digest) -> impl Iterator<Item = Reference> + use<> {
+pub(crate) fn tags(subject: &Digest) -> impl Iterator<Item = Reference> + use<> {
     cosign_tags(subject).chain(Subject::of(subject).to_string().parse()).map(Reference::Tag)
 }
 

@@ -17,7 +17,7 @@ use crate::repository::{DEPTH_MAX, Repo, not_served};
 
 /// A result with its reason. The greater of two is the worse.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Verdict(pub(super) VerifyResult, pub(super) String);
+pub(crate) struct Verdict(pub(crate) VerifyResult, pub(crate) String);
 
 const SAME: Verdict = Verdict(Same, String::new());
 
@@ -161,17 +161,14 @@ impl<'a> Checker<'a> {
     }
 
     async fn blob(&self, digest: Digest, size: u64) -> Result<Verdict, CopyError> {
-        let Verification { blobs: done, counts, rule, .. } = self.verification;
+        let rule = &self.verification.rule;
         if self.repo.local_blob(&digest)?.is_some() {
-            if !done.lock().contains(&digest)
-                && rule.cx.blobs.locate_replicas(&digest).await?.confirmed.is_empty()
-            {
+            if !self.verification.is_reachable(&digest).await? {
                 return Ok(Verdict(
                     Missing,
                     format!("no reachable node has the blob {digest}: run `trow scrub`"),
                 ));
             }
-            done.lock().insert(digest);
             return Ok(SAME);
         }
         let found = self.repo.remote()?.blob_size(&self.repo.source, &digest).await?;
@@ -180,9 +177,8 @@ impl<'a> Checker<'a> {
             return Ok(broken.into());
         }
         let is_lost = self.repo.view().blob(&digest)?.map(|blob| blob.lost);
-        if is_lost != Some(false) && done.lock().insert(digest) {
-            let mut counts = counts.lock();
-            counts.bytes_to_copy = counts.bytes_to_copy.saturating_add(size);
+        if is_lost != Some(false) {
+            self.verification.count_to_copy(digest, size);
         }
         let remedy = format!("`trow replication approve {} IMAGE` copies it again", rule.rule.name);
         Ok(Verdict(Missing, format!("the blob {digest} is missing: {remedy}")))

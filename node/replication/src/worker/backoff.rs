@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::error::CopyError;
 
-const DELAY_MAX: Duration = Duration::from_secs(300);
+pub(super) const DELAY_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub(super) struct Backoff {
@@ -21,7 +21,7 @@ pub(super) fn delay(failures: u32, max: Duration) -> Duration {
 }
 
 impl Backoff {
-    pub(super) fn record(&mut self, result: Result<(), CopyError>) {
+    pub(super) fn record(&mut self, result: Result<(), CopyError>, max: Duration) {
         match result {
             // Tasks that ran concurrently with the failed one say nothing new.
             _ if !self.is_over() => {}
@@ -29,7 +29,7 @@ impl Backoff {
             Err(error) => {
                 let requested =
                     if let CopyError::Outage(_, requested) = error { requested } else { Duration::ZERO };
-                let until = Instant::now() + delay(self.failures, DELAY_MAX).max(requested);
+                let until = Instant::now() + delay(self.failures, max).max(requested);
                 *self = Backoff {
                     failures: self.failures.saturating_add(1),
                     last: Some((error.to_string(), until)),
@@ -55,9 +55,9 @@ mod tests {
     fn concurrent_failures_count_once_and_a_requested_delay_is_respected() {
         let (mut backoff, began) = (Backoff::default(), Instant::now());
         for _ in 0..16 {
-            backoff.record(Err(CopyError::Outage("429".into(), Duration::from_secs(900))));
+            backoff.record(Err(CopyError::Outage("429".into(), Duration::from_secs(900))), DELAY_MAX);
         }
-        backoff.record(Ok(()));
+        backoff.record(Ok(()), DELAY_MAX);
         assert_eq!((backoff.failures, backoff.problem()), (1, Some("429")));
         assert!(backoff.last.unwrap().1 >= began + Duration::from_secs(900));
         assert_eq!([0, 3, 99].map(|failures| delay(failures, DELAY_MAX).as_secs()), [1, 8, 300]);

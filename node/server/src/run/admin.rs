@@ -15,6 +15,7 @@ use trow_admin::recovery::Recovery;
 use trow_admin::recovery::replaced::ReplacedPolicyWarnings;
 use trow_admin::recovery::restore::Restore;
 use trow_admin::scan::Scanning;
+use trow_admin::secondary::Site;
 use trow_admin::status::Status;
 use trow_admin::survey::Members;
 use trow_admin::usage::Usage;
@@ -84,6 +85,7 @@ pub(super) fn state(
         blobs: Arc::new(content.blobs.clone()),
         webhook_ca: Arc::new(trust),
         image_policy: applier.image_policy.clone(),
+        site: Site::new(applier.clone()),
         applier,
         retention: Arc::new(images.clone()),
         access: Arc::new(settings.prefixes.clone()),
@@ -125,7 +127,6 @@ pub(super) fn state(
             files: ClusterFiles { local: content.removal.clone(), calls: content.calls.clone() },
         }),
         scrub: Arc::new(ClusterScrub { local: content.scrub.clone(), calls: content.calls.clone() }),
-        replication: Arc::new(content.replication.clone()),
         backups: Arc::new(Backups {
             blobs: content.blobs.clone(),
             grace: content.gc.grace,

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use trow_raft_types::command::SYSTEM;
-use trow_raft_types::{Command, Envelope, RepoKind};
+use trow_raft_types::replication::{CopyAction, RuleStep};
+use trow_raft_types::{Command, Envelope, Reference, RepoKind};
 
 use crate::journal::{Change, EntryChanges, Image, ImageAction, ManifestKind, Record, RobotAction};
 use crate::rows::Rows as _;
@@ -75,6 +76,12 @@ enum Audited {
 #[deny(clippy::wildcard_enum_match_arm)]
 fn audited(command: &Command) -> Audited {
     match command {
+        Command::Replicate { step: RuleStep::Settle(it), .. } if it.action == CopyAction::Delete => {
+            match it.reference {
+                Reference::Tag(_) => Audited::Images(ImageAction::Untagged),
+                Reference::Digest(_) => Audited::Images(ImageAction::Deleted),
+            }
+        }
         Command::PutManifest { .. } | Command::Replicate { .. } => Audited::Images(ImageAction::Pushed),
         Command::Restore { .. } => Audited::Images(ImageAction::Restored),
         Command::DeleteTag { .. } => Audited::Images(ImageAction::Untagged),

@@ -1,9 +1,11 @@
 //! Commands for replication rules.
 //!
-//! **Invariant:** no step deletes a tag, a manifest or a blob. A tag moves only if it is still as the worker read it.
+//! **Invariant:** only a `secondary` rule deletes a tag or a manifest, and no step deletes a blob. A reference changes
+//! only if it is still as the worker read it.
 
 mod queue;
 pub(super) mod record;
+mod secondary;
 
 use trow_raft_types::command::{DISMISS_LEVEL, SHARED_RECORD_LEVEL};
 use trow_raft_types::replication::{
@@ -45,14 +47,15 @@ pub(super) fn set(
         }
     }
     let cluster = writer.number(Table::Meta, meta::CLUSTER)?;
-    for (number, RuleSpec { name, identity }) in (0..).zip(rules) {
+    for (number, spec @ RuleSpec { name, identity }) in (0..).zip(rules) {
         let old =
             writer.row::<RuleRow>(Table::Rule, name.as_bytes())?.filter(|old| old.identity == *identity);
         let id = cx.index.saturating_mul(RULES_MAX as u64).saturating_add(number);
         let mut row = old.unwrap_or(RuleRow {
             id,
             identity: identity.clone(),
-            cluster,
+            // A secondary deletes what its primary lacks, so it starts only after an approval.
+            cluster: if spec.is_secondary() { !cluster } else { cluster },
             set_at: cx.now,
             ..RuleRow::default()
         });
@@ -130,6 +133,15 @@ pub(super) fn step(
             }
         }
         RuleStep::Settle(_) if rule.cluster != cluster => return Ok(Err(Rejection::StaleBase)),
+        RuleStep::Secondary(_) if !rule.is_secondary() => return Ok(Err(Rejection::Invalid)),
+        RuleStep::Secondary(step) => match secondary::step(writer, cx, &mut rule, step)? {
+            Ok(action) => action.into_iter().for_each(|action| record(writer, action, None)),
+            Err(rejection) => return Ok(Err(rejection)),
+        },
+        RuleStep::Approve if rule.is_secondary() => return Ok(Err(Rejection::Invalid)),
+        RuleStep::Settle(settlement) if secondary::is_outdated(writer, &rule, settlement)? => {
+            return Ok(Err(Rejection::StaleBase));
+        }
         RuleStep::Settle(settlement) => {
             if let Err(rejection) = settle(writer, cx, &mut rule, settlement)? {
                 return Ok(Err(rejection));
@@ -141,6 +153,9 @@ pub(super) fn step(
             if let Some(revision) = settlement.completes {
                 Queue { writer, rule: &mut rule }.complete(&item, revision)?;
             }
+        }
+        RuleStep::Listed { repo, .. } if !rule.queues_listings() => {
+            Queue { writer, rule: &mut rule }.compared(repo)?
         }
         RuleStep::Listed { repo, completes } => {
             Queue { writer, rule: &mut rule }.complete(&WorkItem::listing(repo), *completes)?;
@@ -168,7 +183,7 @@ pub(super) fn step(
         RuleStep::Finish => {
             (rule.is_finished, rule.problem) = (true, String::new());
             // The source's pull times are unknown, so retention must not treat the copies as unused.
-            let _ = retention::record_pulls(writer, cx, &[], true)?;
+            let _ = retention::record_pulls(writer, cx, &[], !rule.is_push())?;
             record(writer, RuleAction::Finished, None);
         }
         RuleStep::Widen => {
@@ -205,7 +220,9 @@ fn advance_pass(cx: &Context<'_>, rule: &mut RuleRow) {
         }
         // A pass proves nothing if it has found no repository, or began before the rule gained some.
         let is_inconclusive = rule.repos == 0 || (rule.caught_up_at == 0 && rule.is_pass_requested);
-        if rule.waiting == 0
+        // The worker of a secondary knows which pass is complete.
+        if !rule.is_secondary()
+            && rule.waiting == 0
             && rule.failed_listings == 0
             && !(is_inconclusive && cx.level >= SHARED_RECORD_LEVEL)
         {
@@ -232,6 +249,21 @@ fn settle(
     match (action, reference, source) {
         _ if repo.as_str().starts_with(trow_raft_types::name::CACHED_PREFIX) => {
             return Ok(Err(Rejection::Invalid));
+        }
+        // A rule that pushes changes nothing here, and has no record.
+        (CopyAction::Keep, ..) if rule.is_push() => {
+            let count = if matches!(reference, Reference::Tag(_)) {
+                &mut rule.copied_tags
+            } else {
+                &mut rule.copied_manifests
+            };
+            *count += u64::from(source.is_some());
+            rule.bytes = rule.bytes.saturating_add(*bytes);
+            return Ok(Ok(()));
+        }
+        _ if rule.is_push() => return Ok(Err(Rejection::Invalid)),
+        (CopyAction::Delete, _, None) if rule.is_secondary() => {
+            return secondary::delete(writer, cx, &record, repo, reference);
         }
         _ if is_done => {}
         (CopyAction::Keep, ..) => {}

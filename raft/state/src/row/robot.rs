@@ -1,8 +1,6 @@
 //! The row type for robot accounts.
 
-use prost::Message as _;
-use trow_raft_types::codec::{decode, encode};
-use trow_raft_types::{Robot, proto as entry};
+use trow_raft_types::Robot;
 
 use super::Row;
 use crate::key;
@@ -19,10 +17,10 @@ pub struct RobotRow {
 impl Row for RobotRow {
     const TABLE: &'static str = "robot";
     fn encode(&self) -> Vec<u8> {
-        key::numbered(self.revision, &encode::robot(&self.robot).encode_to_vec())
+        key::numbered(self.revision, &self.robot.to_bytes())
     }
     fn decode(bytes: &[u8]) -> Option<Self> {
         let (revision, robot) = key::split_number(bytes)?;
-        Some(RobotRow { revision, robot: decode::robot(entry::Robot::decode(robot).ok()?).ok()? })
+        Some(RobotRow { revision, robot: Robot::from_bytes(robot)? })
     }
 }

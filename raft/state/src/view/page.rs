@@ -1,5 +1,6 @@
 //! Pagination for long lists, so that each page can be read from a separate view.
 
+use trow_raft_types::Reference;
 use trow_raft_types::limits::STEP;
 
 use super::{View, unreadable};
@@ -10,6 +11,16 @@ use crate::rows::Rows as _;
 /// A pagination cursor. The default is the start of the list.
 #[derive(Clone, Debug, Default)]
 pub struct Position(Vec<u8>);
+
+impl Position {
+    /// Returns the position that follows a tag among a repository's tags, or a digest among its manifests.
+    pub fn after(reference: &Reference) -> Position {
+        match reference {
+            Reference::Tag(tag) => Position([tag.as_str().as_bytes(), &[0]].concat()),
+            Reference::Digest(digest) => Position([&key::digest(digest)[..], &[0]].concat()),
+        }
+    }
+}
 
 /// A page of at most [`STEP`] items. It may be empty even if more pages follow.
 #[derive(Debug)]
@@ -25,7 +36,14 @@ impl<T> Page<T> {
     pub fn all(
         read: impl Fn(&Position) -> Result<Page<T>, StateError>,
     ) -> impl Iterator<Item = Result<T, StateError>> {
-        let mut next = Some(Position::default());
+        Page::all_from(Some(Position::default()), read)
+    }
+
+    /// Like [`Page::all`], from the position `next`. Without one, there are no items.
+    pub fn all_from(
+        mut next: Option<Position>,
+        read: impl Fn(&Position) -> Result<Page<T>, StateError>,
+    ) -> impl Iterator<Item = Result<T, StateError>> {
         let pages = std::iter::from_fn(move || {
             Some(match read(&next.take()?) {
                 Ok(page) => {

@@ -19,6 +19,21 @@ impl View {
         Ok(self.rows.row(Table::of_records(kind.class), kind.name.as_str().as_bytes())?.unwrap_or_default())
     }
 
+    /// Calls `visit` with each record of `kind` after the key `after`, in key order, until it returns false.
+    pub fn records_after(
+        &self,
+        kind: RecordKind,
+        after: Option<&str>,
+        visit: &mut dyn FnMut(&str, RecordRow) -> bool,
+    ) -> Result<(), StateError> {
+        let (table, prefix) = (Table::of_records(kind.class), key::record(kind.name.as_str(), ""));
+        let (from, to) = (super::resume(&prefix, after.map(str::as_bytes)), key::after_prefix(&prefix));
+        self.rows.scan(table, &from, to.as_deref(), &mut |key, value| {
+            let key = std::str::from_utf8(&key[prefix.len()..]).map_err(|_| super::unreadable(table))?;
+            Ok(visit(key, RecordRow::read(value)?))
+        })
+    }
+
     /// Calls `visit` with each record of `kind` whose key starts with `prefix`, in key order.
     pub fn scan_records(
         &self,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trow_raft_types::replication::{LocalState, WorkItem};
-use trow_raft_types::{Digest, Reference, RepoName};
+use trow_raft_types::{Digest, Reference, Rejection, RepoName};
 
 use super::{View, unreadable};
 use crate::StateError;
@@ -30,7 +30,23 @@ impl View {
         self.rows.row(Table::Rule, name.as_bytes())
     }
 
-    /// Returns whether a rule is held, because the cluster was restored or recovered since it was approved.
+    /// Returns the rule that makes this cluster a secondary with its name, if there is one.
+    pub fn secondary_rule(&self) -> Result<Option<(String, RuleRow)>, StateError> {
+        replication::secondary(&self.rows)
+    }
+
+    /// Returns whether this cluster is a secondary.
+    pub fn is_secondary(&self) -> Result<bool, StateError> {
+        Ok(self.secondary_rule()?.is_some())
+    }
+
+    /// Returns the rejection of a change to what the primary determines, if this cluster is a secondary.
+    pub fn secondary_rejection(&self) -> Result<Option<Rejection>, StateError> {
+        Ok(self.secondary_rule()?.map(|(_, rule)| Rejection::Secondary { primary: rule.remote().to_owned() }))
+    }
+
+    /// Returns whether a rule is held: the cluster was restored or recovered since it was approved, or it is a
+    /// `secondary` rule that is new or whose primary has lost changes.
     pub fn is_held(&self, rule: &RuleRow) -> Result<bool, StateError> {
         Ok(!rule.is_finished && rule.cluster != self.rows.number(Table::Meta, meta::CLUSTER)?)
     }

@@ -29,6 +29,7 @@ pub(super) fn encode(refusal: &Rejection) -> proto::Refusal {
         Rejection::TooMany { limit } => Why::TooMany(*limit),
         Rejection::RevisionDiffers { current } => Why::RevisionDiffers(*current),
         Rejection::Restoring => Why::Restoring(Nothing {}),
+        Rejection::Secondary { primary } => Why::Secondary(primary.clone()),
         Rejection::TagStays { tag, digest } => {
             Why::TagStays(proto::TagStays { tag: tag.to_string(), digest: digest_bytes(digest) })
         }
@@ -61,6 +62,7 @@ pub(super) fn decode(refusal: proto::Refusal) -> Result<Rejection, CodecError> {
         Why::TooMany(limit) => Rejection::TooMany { limit },
         Why::RevisionDiffers(current) => Rejection::RevisionDiffers { current },
         Why::Restoring(_) => Rejection::Restoring,
+        Why::Secondary(primary) => Rejection::Secondary { primary },
         Why::TagStays(it) => Rejection::TagStays {
             tag: it.tag.parse().map_err(|_| CodecError::Invalid { what: "tag" })?,
             digest: decode::digest(&it.digest)?,

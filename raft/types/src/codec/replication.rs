@@ -8,7 +8,10 @@ use crate::proto::replicate::Step;
 use crate::proto::settlement::Action;
 use crate::proto::{self, Nothing};
 use crate::push_order::SourceOrder;
-use crate::replication::{CopyAction, LocalState, QueueCause, RuleStep, Settlement, SourceList, WorkItem};
+use crate::replication::{
+    CopyAction, LocalState, PrimaryPosition, QueueCause, RuleStep, SecondaryStep, Settlement, SourceList,
+    WorkItem,
+};
 
 pub(super) fn encode(step: &RuleStep) -> Step {
     match step {
@@ -42,6 +45,24 @@ pub(super) fn encode(step: &RuleStep) -> Step {
         RuleStep::Served { repo, list } => {
             Step::Served(proto::ServedList { repo: repo.to_string(), list: *list as u32 })
         }
+        RuleStep::Secondary(step) => encode_secondary(step),
+    }
+}
+
+fn encode_secondary(step: &SecondaryStep) -> Step {
+    let position = |it: &PrimaryPosition| proto::PrimaryPosition { cluster: it.cluster.0, index: it.index };
+    match step {
+        SecondaryStep::Approve(at) => Step::ApprovePrimary(position(at)),
+        SecondaryStep::Follow { position: at, base } => {
+            Step::Follow(proto::FollowPrimary { position: Some(position(at)), base: *base })
+        }
+        SecondaryStep::Unqueue(items) => {
+            Step::Unqueue(proto::WorkItems { items: items.iter().map(encode_item).collect() })
+        }
+        SecondaryStep::CaughtUp(at) => Step::CaughtUp(*at),
+        SecondaryStep::Report { undeleted, notes } => {
+            Step::Report(proto::PassReport { undeleted: undeleted.clone(), notes: notes.clone() })
+        }
     }
 }
 
@@ -52,7 +73,7 @@ pub(super) fn decode(step: Option<Step>) -> Result<RuleStep, CodecError> {
             cause: *[Pass, Request, Relay, Deletion, Approval]
                 .get(it.cause as usize)
                 .ok_or(CodecError::Unknown { what: "a queue priority" })?,
-            items: it.items.into_iter().map(|item| decode_item(Some(item))).collect::<Result<_, _>>()?,
+            items: decode_items(it.items)?,
         },
         Step::Settle(it) => RuleStep::Settle(Box::new(decode_settlement(*it)?)),
         Step::Listed(it) => RuleStep::Listed { repo: decode::repo(&it.repo)?, completes: it.completes },
@@ -77,7 +98,25 @@ pub(super) fn decode(step: Option<Step>) -> Result<RuleStep, CodecError> {
                 .get(it.list as usize)
                 .ok_or(CodecError::Unknown { what: "a list of the source" })?,
         },
+        Step::ApprovePrimary(at) => RuleStep::Secondary(SecondaryStep::Approve(decode_position(at))),
+        Step::Follow(it) => RuleStep::Secondary(SecondaryStep::Follow {
+            position: decode_position(it.position.ok_or(CodecError::Invalid { what: "position" })?),
+            base: it.base,
+        }),
+        Step::Unqueue(it) => RuleStep::Secondary(SecondaryStep::Unqueue(decode_items(it.items)?)),
+        Step::CaughtUp(at) => RuleStep::Secondary(SecondaryStep::CaughtUp(at)),
+        Step::Report(proto::PassReport { undeleted, notes }) => {
+            RuleStep::Secondary(SecondaryStep::Report { undeleted, notes })
+        }
     })
+}
+
+fn decode_position(position: proto::PrimaryPosition) -> PrimaryPosition {
+    PrimaryPosition { cluster: ClusterId(position.cluster), index: position.index }
+}
+
+fn decode_items(items: Vec<proto::WorkItem>) -> Result<Vec<WorkItem>, CodecError> {
+    items.into_iter().map(|item| decode_item(Some(item))).collect()
 }
 
 fn encode_item(item: &WorkItem) -> proto::WorkItem {
@@ -112,6 +151,7 @@ fn encode_settlement(it: &Settlement) -> proto::Settlement {
             }
             CopyAction::Tag => Action::Tag(Nothing {}),
             CopyAction::Conflict => Action::Conflict(Nothing {}),
+            CopyAction::Delete => Action::Delete(Nothing {}),
         }),
     }
 }
@@ -134,6 +174,7 @@ fn decode_settlement(it: proto::Settlement) -> Result<Settlement, CodecError> {
             Action::Store(manifest) => CopyAction::Store(Box::new(decode::manifest(*manifest)?)),
             Action::Tag(_) => CopyAction::Tag,
             Action::Conflict(_) => CopyAction::Conflict,
+            Action::Delete(_) => CopyAction::Delete,
         },
     })
 }
@@ -170,7 +211,18 @@ mod tests {
             QueueCause::Approval,
         ];
         let mut steps = causes.map(|cause| RuleStep::Queue { items: items.clone(), cause }).to_vec();
-        steps.extend([CopyAction::Keep, CopyAction::Tag, CopyAction::Conflict].map(settle));
+        steps.extend(
+            [CopyAction::Keep, CopyAction::Tag, CopyAction::Conflict, CopyAction::Delete].map(settle),
+        );
+        let position = PrimaryPosition { cluster: ClusterId(u64::MAX), index: 11 };
+        let of_secondary = [
+            SecondaryStep::Approve(position),
+            SecondaryStep::Follow { position, base: 10 },
+            SecondaryStep::Unqueue(items),
+            SecondaryStep::CaughtUp(12),
+            SecondaryStep::Report { undeleted: vec!["a".into()], notes: vec!["b".into()] },
+        ];
+        steps.extend(of_secondary.map(RuleStep::Secondary));
         steps.extend([
             RuleStep::Listed { repo: repo.clone(), completes: 6 },
             RuleStep::Skip(item.clone()),

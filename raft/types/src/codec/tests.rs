@@ -210,6 +210,7 @@ fn every_outcome_comes_back_as_it_was() {
         Rejection::ManifestsUnknown { digests: digests.clone() },
         Rejection::NotFound,
         Rejection::Restoring,
+        Rejection::Secondary { primary: "paris".to_owned() },
         Rejection::InUse,
         Rejection::ConditionFailed { current: None },
         Rejection::ConditionFailed { current: Some(digests[1]) },

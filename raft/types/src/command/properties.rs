@@ -5,7 +5,7 @@
 use super::{
     ACCESS_LEVEL, BACKUP_LEVEL, CREDENTIALS_LEVEL, Command, DATA_SAFETY_LEVEL, DISMISS_LEVEL, HISTORY_LEVEL,
     IMPORT_LEVEL, LEVEL, NewManifest, RECLAIM_LEVEL, RECORDS_LEVEL, REPLICATION_LEVEL, SCAN_LEVEL,
-    SHARED_RECORD_LEVEL,
+    SECONDARY_LEVEL, SHARED_RECORD_LEVEL,
 };
 use crate::marks::Marks;
 use crate::replication::{CopyAction, RuleStep};
@@ -32,6 +32,11 @@ impl Command {
             }
             Command::ChangeRecords { .. } => RECORDS_LEVEL,
             Command::Replicate { step, .. } => step.level(),
+            Command::SetReplication { rules, .. }
+                if rules.iter().any(|rule| rule.is_secondary() || rule.is_push()) =>
+            {
+                SECONDARY_LEVEL
+            }
             Command::HoldForBackup { destination: Some(_), .. }
             | Command::SetReplication { .. }
             | Command::DropRuleState => REPLICATION_LEVEL,
@@ -200,6 +205,8 @@ impl Command {
 impl RuleStep {
     fn level(&self) -> u32 {
         match self {
+            RuleStep::Secondary(_) => SECONDARY_LEVEL,
+            RuleStep::Settle(settlement) if settlement.action == CopyAction::Delete => SECONDARY_LEVEL,
             RuleStep::Dismiss(_) | RuleStep::Cover(_) | RuleStep::Served { .. } => DISMISS_LEVEL,
             RuleStep::Widen | RuleStep::Discard { .. } => SHARED_RECORD_LEVEL,
             RuleStep::Settle(_)
@@ -221,7 +228,7 @@ impl RuleStep {
         match self {
             RuleStep::Settle(settlement) => match &settlement.action {
                 CopyAction::Store(manifest) => Some(manifest),
-                CopyAction::Keep | CopyAction::Tag | CopyAction::Conflict => None,
+                CopyAction::Keep | CopyAction::Tag | CopyAction::Conflict | CopyAction::Delete => None,
             },
             RuleStep::Queue { .. }
             | RuleStep::Listed { .. }
@@ -238,7 +245,8 @@ impl RuleStep {
             | RuleStep::Discard { .. }
             | RuleStep::Dismiss(_)
             | RuleStep::Cover(_)
-            | RuleStep::Served { .. } => None,
+            | RuleStep::Served { .. }
+            | RuleStep::Secondary(_) => None,
         }
     }
 }

@@ -7,6 +7,9 @@ macro_rules! record_names {
         pub enum RecordName { $(#[doc = concat!("`", $name, "`")] $variant,)* }
 
         impl RecordName {
+            /// All kinds.
+            pub const ALL: &[RecordName] = &[$(RecordName::$variant,)*];
+
             /// Returns the stored name, which must never change.
             pub const fn as_str(self) -> &'static str {
                 match self { $(RecordName::$variant => $name,)* }
@@ -54,4 +57,38 @@ record_names! {
     Withdrawal = "withdrawal",
     WorkloadImage = "workload-image",
     WorkloadList = "workload-list",
+}
+
+/// How a secondary treats a kind of record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sharing {
+    /// Each site has its own records.
+    Local,
+    /// The secondary has the primary's records, and rejects other changes.
+    Copied,
+    /// The secondary adds the primary's records to its own.
+    Merged,
+}
+
+impl RecordName {
+    /// Returns how a secondary treats the records.
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub fn sharing(self) -> Sharing {
+        use RecordName as R;
+        match self {
+            R::ScopedRobot | R::RobotScope | R::SsoUser | R::CooldownApproval | R::TrustRoot | R::TrustRootTuf => {
+                Sharing::Copied
+            }
+            R::DisabledSecret | R::Owner | R::Release | R::ReleaseTag => Sharing::Merged,
+            // Only the site that issued a session or holds a refresh token can use it.
+            R::LoginsEnded | R::SsoEarlier | R::SsoRefresh | R::SsoStatus
+            // These describe the workloads of this site's Kubernetes cluster.
+            | R::CacheInUse | R::ReleaseKept | R::ReleaseWorkloads | R::WorkloadImage | R::WorkloadList
+            // Each site has its own cache and scans.
+            | R::CacheMovedTag | R::PrivateUpstream | R::ScanPulled | R::ScanRequest | R::ScanResult | R::ScanWorker
+            // Each site converts these earlier formats of release ages by itself.
+            | R::Cooldown | R::ReleaseDate | R::ReleaseFormat | R::Withdrawal
+            | R::ApplyLease | R::DeclarationStatus | R::FinishedRule | R::ReplacedPolicies => Sharing::Local,
+        }
+    }
 }

@@ -25,6 +25,7 @@ impl Registry {
         let failure = match sent {
             // The GET that follows determines the outcome.
             Ok(response) if request.method == Method::HEAD && needs_get(response) => return,
+            Ok(response) if request.push.is_some() && response.status().is_success() => None,
             Ok(response) => self.status_error(response),
             Err(error) => Some(error.clone()),
         };

@@ -153,7 +153,7 @@ impl List<'_> {
         let accept = HeaderValue::from_static(if is_referrers { INDEX } else { "application/json" });
         let (name, kind, path, query) = (self.name, self.kind, self.path.clone(), query.to_owned());
         let headers = HeaderMap::from_iter([(ACCEPT, accept)]);
-        let request = RegistryRequest { method: Method::GET, kind, name, path, query, headers };
+        let request = RegistryRequest { method: Method::GET, kind, name, path, query, headers, push: None };
         let response = self.registry.exchange(request).await?;
         let content_type = response.response.headers().get(CONTENT_TYPE);
         let is_web_page = content_type.is_some_and(|kind| kind.as_bytes().starts_with(b"text/html"));

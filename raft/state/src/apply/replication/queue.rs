@@ -35,7 +35,9 @@ impl Queue<'_, '_> {
         let is_expected = cause != QueueCause::Deletion || item.reference.is_some();
         let repo = self.update_repo(&item.repo, |repo| repo.is_expected |= is_expected)?;
         let listing = WorkItem::listing(&item.repo);
-        if !repo.is_listed && *item != listing && self.get(&listing)?.is_none() {
+        let is_secondary = self.rule.is_secondary();
+        if self.rule.queues_listings() && !repo.is_listed && *item != listing && self.get(&listing)?.is_none()
+        {
             self.add(cx, &listing, QueueCause::Pass)?;
         }
         let mut row = match self.get(item)? {
@@ -44,9 +46,14 @@ impl Queue<'_, '_> {
                 if row.is_in(Lane::Failed)
                     && !matches!(cause, QueueCause::Request | QueueCause::Approval) =>
             {
-                return Ok(());
+                if !is_secondary {
+                    return Ok(());
+                }
+                row
             }
             Some(row) if row.lane <= lane => row,
+            // A secondary derives its lag from the positions, so an item must not appear newer than it is.
+            Some(row) if is_secondary => QueueRow { lane, position: 0, attempts: 0, ..row },
             row => QueueRow { lane, position: cx.index, attempts: 0, ..row.unwrap_or_default() },
         };
         row.revision = cx.index;
@@ -85,6 +92,24 @@ impl Queue<'_, '_> {
         })?;
         items.iter().try_for_each(|item| self.replace(item, None))?;
         self.update_repo(&item.repo, |repo| (repo.is_dismissed, repo.is_listed) = (true, true)).map(drop)
+    }
+
+    /// Records that a pass has queued all differences in a repository, without a listing.
+    pub(super) fn compared(&mut self, repo: &RepoName) -> Result<(), StateError> {
+        self.update_repo(repo, |repo| (repo.is_expected, repo.is_listed) = (true, true)).map(drop)
+    }
+
+    /// Removes a reference that the primary no longer has, or the row of such a repository.
+    pub(super) fn remove(&mut self, item: &WorkItem) -> Result<(), StateError> {
+        if item.reference.is_some() {
+            return self.replace(item, None);
+        }
+        let key = repo_key(self.rule.id, &item.repo);
+        if !self.writer.has_prefix(Table::Queue, &key)? {
+            self.update_repo(&item.repo, |repo| *repo = RuleRepoRow::default())?;
+            self.writer.remove(Table::RuleRepo, &key)?;
+        }
+        Ok(())
     }
 
     pub(super) fn cover(&mut self, repo: &RepoName) -> Result<(), StateError> {

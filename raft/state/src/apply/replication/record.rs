@@ -40,7 +40,7 @@ pub(in crate::apply) fn deletion(
     if cx.level < SHARED_RECORD_LEVEL {
         return Ok(());
     }
-    for (_, rule) in replication::rules(writer)? {
+    for (_, rule) in replication::rules(writer)?.into_iter().filter(|(_, rule)| !rule.is_push()) {
         let record = rule.record();
         let (digest, is_local, mapping) = match record.get(writer, repo, reference)? {
             Some(seen) if !seen.is_local => (seen.digest, false, seen.mapping),
@@ -65,7 +65,11 @@ pub(in crate::apply) fn purge<'d>(
     digests: impl Iterator<Item = &'d Digest>,
 ) -> Result<(), StateError> {
     let rules = replication::rules(writer)?;
-    let ids: BTreeSet<u64> = rules.iter().filter_map(|(_, rule)| rule.records.first().copied()).collect();
+    let ids: BTreeSet<u64> = rules
+        .iter()
+        .filter(|(_, rule)| !rule.is_push())
+        .filter_map(|(_, rule)| rule.records.first().copied())
+        .collect();
     for digest in digests {
         for id in &ids {
             writer.set_number(Table::PurgeRecord, &key::numbered(*id, &key::digest(digest)), cx.index)?;

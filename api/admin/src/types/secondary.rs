@@ -1,0 +1,127 @@
+//! What a primary reports to its secondary.
+//!
+//! No field has a default, so an empty or truncated response never passes for an empty list.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use trow_raft_types::{ClusterId, Digest, RepoName, Tag};
+
+/// A part of a list, as of one log index that a quorum has confirmed.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "PrimaryPageOf{T}")]
+pub struct PrimaryPage<T> {
+    /// The `nonce` of the request, which shows that the response is not from a cache.
+    pub nonce: u64,
+    /// The cluster's ID.
+    #[schemars(with = "String")]
+    pub cluster: ClusterId,
+    /// The log index.
+    pub index: u64,
+    /// Whether the cluster accepts changes.
+    pub role: SiteRole,
+    /// Whether a migration into the cluster is unfinished. The lists omit what it has not copied.
+    pub is_migrating: bool,
+    /// The entries.
+    pub items: Vec<T>,
+    /// The `after` of the next page. Null on the last page.
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub next: Option<String>,
+}
+
+/// Whether a cluster accepts changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum SiteRole {
+    /// It does.
+    Primary,
+    /// It has a `secondary` rule that is held, so nothing changes.
+    ReadOnly,
+    /// It follows another cluster.
+    Secondary,
+}
+
+/// A repository that has manifests.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RepositoryHash {
+    /// Its name.
+    #[schemars(with = "String")]
+    pub repo: RepoName,
+    /// A hash of its tags and manifest digests.
+    #[schemars(with = "String")]
+    pub hash: Digest,
+}
+
+/// A tag or a manifest. A repository's tags precede its manifests.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct InventoryEntry {
+    /// The tag. Null for a manifest.
+    #[serde(deserialize_with = "Option::deserialize")]
+    #[schemars(with = "Option<String>")]
+    pub tag: Option<Tag>,
+    /// The manifest's digest.
+    #[schemars(with = "String")]
+    pub digest: Digest,
+    /// The subject of a manifest that is a referrer.
+    #[serde(deserialize_with = "Option::deserialize")]
+    #[schemars(with = "Option<String>")]
+    pub subject: Option<Digest>,
+    /// The cluster that received the push.
+    #[schemars(with = "String")]
+    pub origin: ClusterId,
+    /// Its position in that cluster's push order, or 0 if that is unknown.
+    pub position: u64,
+}
+
+/// A policy, an account or a related record.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SharedEntry {
+    /// `policy`, `robot`, or the kind of a record.
+    pub kind: String,
+    /// Its name or key.
+    pub key: String,
+    /// The hash of its value.
+    #[schemars(with = "String")]
+    pub hash: Digest,
+}
+
+/// The value of a policy, an account or a record.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SharedValue {
+    /// `policy`, `robot`, or the kind of a record.
+    pub kind: String,
+    /// Its name or key.
+    pub key: String,
+    /// The stored value, in base64.
+    value: String,
+}
+
+impl SharedValue {
+    /// Encodes a stored value.
+    pub fn new(kind: &str, key: &str, value: &[u8]) -> SharedValue {
+        SharedValue { kind: kind.to_owned(), key: key.to_owned(), value: BASE64_STANDARD.encode(value) }
+    }
+
+    /// Returns the stored value, unless its encoding is invalid.
+    pub fn bytes(&self) -> Option<Vec<u8>> {
+        BASE64_STANDARD.decode(&self.value).ok()
+    }
+}
+
+/// The response to `GET replication/rules/{rule}/losses`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Losses {
+    /// Identifies this list. Pass it as `discard` to approve the rule.
+    pub id: String,
+    /// The tags, manifests and accounts that only this site has.
+    pub losses: Vec<Loss>,
+}
+
+/// Something that a secondary has and its primary lacks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Loss {
+    /// `REPO:TAG`, `REPO@DIGEST`, or an account or trust root.
+    pub name: String,
+    /// What following the primary does to it.
+    pub effect: String,
+}

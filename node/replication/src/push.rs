@@ -1,0 +1,157 @@
+//! Rules with `to`, which push local images to a remote.
+//!
+//! Such a rule has no record. The leader remembers what it has confirmed at the remote, and a pass queues the rest of
+//! the `selection`. `send` pushes one queued reference.
+//!
+//! - **Invariant:** nothing is deleted, neither here nor at the remote.
+//! - **Invariant:** a tag is set only after its image, and after the attachments that the remote accepts.
+
+mod selection;
+mod send;
+pub(crate) mod verify;
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use trow_raft_consensus::blocking;
+use trow_raft_state::StateError;
+use trow_raft_types::replication::{CopyAction, QueueCause, RuleStep, Settlement, WorkItem};
+use trow_raft_types::{Digest, Reference, RepoName};
+
+use crate::error::CopyError;
+use crate::repository::Repo;
+use crate::rule::RuleHandle;
+
+/// How long a confirmation lasts. After that, an image that was deleted at the remote is pushed again.
+const CONFIRMATION_LIFE: Duration = Duration::from_secs(24 * 3600);
+
+/// What the leader keeps in memory for a rule that pushes.
+pub(crate) struct Pusher {
+    rule: Arc<RuleHandle>,
+    /// The digest that the remote has for each reference, and the time at which that was confirmed.
+    confirmed: Mutex<HashMap<WorkItem, (Digest, Instant)>>,
+    /// Whether a pass has removed what the rule no longer selects from the queue.
+    has_passed: AtomicBool,
+}
+
+impl Pusher {
+    pub(crate) fn new(rule: Arc<RuleHandle>) -> Pusher {
+        Pusher { rule, confirmed: Mutex::default(), has_passed: AtomicBool::new(false) }
+    }
+
+    pub(crate) fn has_passed(&self) -> bool {
+        self.has_passed.load(Ordering::Relaxed)
+    }
+
+    /// Queues the selected references that are not confirmed. A requested pass confirms everything again.
+    pub(crate) async fn pass(self: Arc<Self>, is_requested: bool) -> Result<(), CopyError> {
+        let rule = &self.rule;
+        crate::pass::begin(rule, is_requested).await?;
+        self.confirmed.lock().retain(|_, (_, at)| !is_requested && at.elapsed() < CONFIRMATION_LIFE);
+        let reader = rule.clone();
+        let names = blocking(move || {
+            let view = reader.cx.metadata.local();
+            let names = selection::repositories(&view, &reader.rule)?
+                .into_iter()
+                .chain(view.expected_repos(reader.id)?);
+            Ok::<BTreeSet<RepoName>, StateError>(names.collect())
+        });
+        for name in names.await? {
+            self.update_queue(&name).await?;
+        }
+        rule.commit(RuleStep::EndCatalog).await?;
+        self.has_passed.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    async fn update_queue(self: &Arc<Self>, name: &RepoName) -> Result<(), CopyError> {
+        let (rule, this, repo) = (&self.rule, self.clone(), name.clone());
+        let (add, remove, is_selected) = blocking(move || {
+            let view = this.rule.cx.metadata.local();
+            let selected = selection::references(&view, &this.rule.rule, &repo)?;
+            let queued = BTreeSet::from_iter(view.queued_in(this.rule.id, &repo, usize::MAX)?);
+            let items = selected
+                .iter()
+                .filter(|(one, _)| !queued.contains(one))
+                .map(|(one, digest)| (WorkItem::of(&repo, one.clone()), digest));
+            let add: Vec<_> = items
+                .filter(|(item, digest)| !this.is_confirmed(item, digest))
+                .map(|(item, _)| item)
+                .collect();
+            let remove: Vec<_> = queued.into_iter().filter(|one| !selected.contains_key(one)).collect();
+            Ok::<_, StateError>((add, remove, !selected.is_empty()))
+        })
+        .await?;
+        for reference in remove {
+            let item = WorkItem::of(name, reference.clone());
+            let revision = rule.cx.metadata.local().queued(rule.id, &item)?.map(|row| row.revision);
+            self.settle(name, reference, Outcome::default(), revision).await?;
+        }
+        rule.enqueue(&add, QueueCause::Pass).await?;
+        match rule.cx.metadata.local().rule_repo(rule.id, name)? {
+            row if is_selected && !row.is_listed => {
+                rule.commit(RuleStep::Listed { repo: name.clone(), completes: 0 })
+            }
+            row if !is_selected && row.is_expected => rule.commit(RuleStep::Skip(WorkItem::listing(name))),
+            _ => return Ok(()),
+        }
+        .await
+    }
+
+    fn is_confirmed(&self, item: &WorkItem, digest: &Digest) -> bool {
+        self.confirmed.lock().get(item).is_some_and(|(confirmed, _)| confirmed == digest)
+    }
+
+    /// Returns a local repository with its name at the remote.
+    pub(crate) fn repo(rule: &Arc<RuleHandle>, local: &RepoName) -> Result<Repo, CopyError> {
+        let invalid =
+            || CopyError::Unsupported("its name at the remote would be invalid: change `prefix`".to_owned());
+        Ok(Repo {
+            rule: rule.clone(),
+            local: local.clone(),
+            source: rule.rule.local_name(local.as_str()).ok_or_else(invalid)?,
+        })
+    }
+
+    /// Counts what was pushed, and removes the queue row with the revision `completes`.
+    async fn settle(
+        &self,
+        repo: &RepoName,
+        reference: Reference,
+        outcome: Outcome,
+        completes: Option<u64>,
+    ) -> Result<(), CopyError> {
+        let mut expected =
+            self.rule.cx.metadata.local().local_state(&self.rule.record()?, repo, &reference)?;
+        // If the tag has moved since, the step is rejected, and the item starts over.
+        expected.target = outcome.digest.or(expected.target);
+        let settlement = Settlement {
+            repo: repo.clone(),
+            reference,
+            policy: self.rule.revision,
+            expected,
+            purged_at: 0,
+            source: outcome.digest.filter(|_| outcome.is_pushed),
+            action: CopyAction::Keep,
+            order: None,
+            completes,
+            bytes: outcome.bytes,
+        };
+        self.rule.commit(RuleStep::Settle(Box::new(settlement))).await
+    }
+}
+
+/// What was done about a reference.
+#[derive(Clone, Copy, Default)]
+struct Outcome {
+    /// The digest that the remote now has for it.
+    digest: Option<Digest>,
+    /// Whether the remote lacked it before.
+    is_pushed: bool,
+    /// The number of blob bytes that were uploaded.
+    bytes: u64,
+}

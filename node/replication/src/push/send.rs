@@ -1,0 +1,253 @@
+//! Pushes one queued reference: blobs, children, the manifest, its attachments, and last the tag.
+
+use std::fmt::Display;
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use serde_json::{Value, json};
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::Instant;
+use trow_api_oci::ByteStream;
+use trow_api_spec::image::{self, attachment::Subject};
+use trow_api_spec::manifest::media_type::INDEX;
+use trow_cache::upstream::UpstreamError;
+use trow_cache::upstream::remote::Remote;
+use trow_raft_consensus::blocking;
+use trow_raft_types::{Digest, Reference};
+
+use super::{Outcome, Pusher, selection};
+use crate::context::DOWNLOADS;
+use crate::error::CopyError;
+use crate::repository::{DEPTH_MAX, Repo, twice};
+
+impl Pusher {
+    /// Handles a queued reference, and removes its row.
+    pub(crate) async fn send(
+        &self,
+        repo: &Repo,
+        reference: &Reference,
+        revision: u64,
+    ) -> Result<(), CopyError> {
+        let Some(digest) = image::resolve(&repo.view(), &repo.local, reference)? else {
+            return self.settle(&repo.local, reference.clone(), Outcome::default(), Some(revision)).await;
+        };
+        let item = repo.item(reference.clone());
+        if matches!(reference, Reference::Tag(_)) && !self.is_confirmed(&item, &digest) {
+            match repo.remote()?.has_manifest(&repo.source, reference, &digest).await? {
+                true => drop(self.confirmed.lock().insert(item, (digest, Instant::now()))),
+                false => self.image(repo, reference, digest).await?,
+            }
+        }
+        self.confirm(repo, reference, digest, Some(revision)).await
+    }
+
+    /// Pushes the image of a tag with its attachments, but not the tag.
+    async fn image(&self, repo: &Repo, tag: &Reference, digest: Digest) -> Result<(), CopyError> {
+        self.manifest(repo, digest, 0).await?;
+        let reader = repo.clone();
+        let attachments =
+            blocking(move || selection::attachments(&reader.view(), &reader.local, vec![digest])).await?;
+        for (attachment, target) in attachments.into_iter().filter(|(attachment, _)| attachment != tag) {
+            match self.confirm(repo, &attachment, target, None).await {
+                // Waiting cannot fix these. The attachment has its own row, and fails there.
+                Err(CopyError::Remote(UpstreamError::Bad(_) | UpstreamError::Denied(_))) => {}
+                other => other?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes sure that the remote has a reference with this digest.
+    async fn confirm(
+        &self,
+        repo: &Repo,
+        reference: &Reference,
+        digest: Digest,
+        completes: Option<u64>,
+    ) -> Result<(), CopyError> {
+        let (item, mut outcome) =
+            (repo.item(reference.clone()), Outcome { digest: Some(digest), ..Outcome::default() });
+        // An image and its attachment's own row may get here together, and a late push must not undo a newer one.
+        let guard = lock(repo, reference).await;
+        if !self.is_confirmed(&item, &digest) {
+            if image::resolve(&repo.view(), &repo.local, reference)? != Some(digest) {
+                return Err(CopyError::Stale);
+            }
+            self.confirmed.lock().remove(&item);
+            match reference {
+                Reference::Tag(_) => outcome.is_pushed = self.tag(repo, reference, digest).await?,
+                Reference::Digest(_) => self.referrer(repo, digest).await?,
+            }
+            self.confirmed.lock().insert(item, (digest, Instant::now()));
+        }
+        drop(guard);
+        if completes.is_none() && !outcome.is_pushed {
+            return Ok(());
+        }
+        self.settle(&repo.local, reference.clone(), outcome, completes).await
+    }
+
+    /// Returns whether the tag had to be set.
+    async fn tag(&self, repo: &Repo, tag: &Reference, digest: Digest) -> Result<bool, CopyError> {
+        if repo.remote()?.has_manifest(&repo.source, tag, &digest).await? {
+            return Ok(false);
+        }
+        self.manifest(repo, digest, 0).await?;
+        let manifest = repo.local_manifest(&digest)?.ok_or(CopyError::Stale)?.manifest;
+        repo.remote()?.push_manifest(&repo.source, tag, &manifest.media_type, manifest.bytes).await?;
+        Ok(true)
+    }
+
+    async fn referrer(&self, repo: &Repo, digest: Digest) -> Result<(), CopyError> {
+        let subject = repo
+            .view()
+            .manifest(&repo.local, &digest)?
+            .and_then(|row| row.subject)
+            .ok_or(CopyError::Stale)?;
+        // Some registries reject a referrer without its subject.
+        self.manifest(repo, subject, 0).await?;
+        if self.manifest(repo, digest, 0).await? || is_listed(repo, &subject, &digest).await? {
+            return Ok(());
+        }
+        let descriptor = repo.view().referrer(&repo.local, &subject, &digest)?.ok_or(CopyError::Stale)?;
+        let _lock = lock(repo, &referrers_tag(&subject)).await;
+        add_to_referrers_tag(repo, &subject, &digest, &descriptor).await
+    }
+
+    /// Pushes a manifest by digest with its blobs and children, unless the remote has it. Returns whether the remote has
+    /// just added it to the referrers of a subject.
+    fn manifest<'a>(
+        &'a self,
+        repo: &'a Repo,
+        digest: Digest,
+        depth: usize,
+    ) -> BoxFuture<'a, Result<bool, CopyError>> {
+        async move {
+            let (remote, reference) = (repo.remote()?, Reference::Digest(digest));
+            if remote.has_manifest(&repo.source, &reference, &digest).await? {
+                return Ok(false);
+            }
+            if depth > DEPTH_MAX {
+                return Err(CopyError::Unsupported(format!(
+                    "it has more than {DEPTH_MAX} levels of manifests"
+                )));
+            }
+            // The remote decides whether it accepts an index without this child.
+            let Some(parsed) = repo.local_manifest(&digest)? else { return Ok(false) };
+            let manifest = parsed.manifest;
+            let foreign = manifest.foreign_layers.iter().flatten().map(|digest| (*digest, false));
+            let blobs: Vec<_> = manifest.blobs.iter().map(|digest| (*digest, true)).chain(foreign).collect();
+            let uploads = stream::iter(blobs).map(|(blob, is_required)| upload(repo, blob, is_required));
+            let bytes =
+                uploads.buffer_unordered(DOWNLOADS).try_collect::<Vec<u64>>().await?.into_iter().sum();
+            for child in &manifest.children {
+                self.manifest(repo, *child, depth + 1).await?;
+            }
+            // A purge or a deletion may have overtaken a long upload.
+            repo.view().manifest(&repo.local, &digest)?.ok_or(CopyError::Stale)?;
+            let is_listed =
+                remote.push_manifest(&repo.source, &reference, &manifest.media_type, manifest.bytes).await?;
+            self.settle(
+                &repo.local,
+                reference,
+                Outcome { digest: Some(digest), is_pushed: true, bytes },
+                None,
+            )
+            .await?;
+            Ok(is_listed)
+        }
+        .boxed()
+    }
+}
+
+/// Waits until no other task on this node is pushing the named thing to the remote's repository.
+async fn lock(repo: &Repo, name: &(impl Display + Sync)) -> OwnedMutexGuard<()> {
+    let key = format!("{} {} {name}", repo.rule.rule.remote, repo.source);
+    repo.rule.cx.lock_blob(Digest::sha256(key.as_bytes())).await
+}
+
+/// Uploads a blob unless the remote has it. Returns the number of bytes sent.
+async fn upload(repo: &Repo, digest: Digest, is_required: bool) -> Result<u64, CopyError> {
+    let Some(size) = repo.local_blob(&digest)? else {
+        return if is_required {
+            Err(CopyError::Broken(format!("this registry lacks the blob {digest}")))
+        } else {
+            Ok(0)
+        };
+    };
+    // Images share layers.
+    let _lock = lock(repo, &format!("blob {digest}")).await;
+    let (reader, failure) = (repo.clone(), Arc::new(OnceLock::new()));
+    let read_failure = failure.clone();
+    let open = move || read(reader.clone(), digest, size, read_failure.clone());
+    match repo.remote()?.push_blob(&repo.source, &digest, size, Arc::new(open)).await {
+        Ok(is_pushed) => Ok(if is_pushed { size } else { 0 }),
+        Err(error) => Err(failure.get().map_or(error.into(), |why| {
+            CopyError::Broken(format!("failed to read the blob {digest} here: {why}"))
+        })),
+    }
+}
+
+/// Streams a blob within the remote's bandwidth, and stores the cause of an error in `failure`.
+fn read(repo: Repo, digest: Digest, size: u64, failure: Arc<OnceLock<String>>) -> ByteStream {
+    let cx = repo.rule.cx.clone();
+    let chunks =
+        stream::once(async move { cx.blobs.open(&digest, size, 0..size).await.map_err(io::Error::other) })
+            .try_flatten();
+    let limited = chunks.and_then(move |chunk: Bytes| {
+        let rule = repo.rule.clone();
+        async move {
+            if let Ok(remote) = rule.remote() {
+                remote.bandwidth.take(chunk.len()).await;
+            }
+            Ok(chunk)
+        }
+    });
+    Box::pin(limited.inspect_err(move |error| drop(failure.set(error.to_string()))))
+}
+
+/// Returns whether clients of the remote find a referrer, with its referrers API or else under the tag for that.
+pub(super) async fn is_listed(repo: &Repo, subject: &Digest, referrer: &Digest) -> Result<bool, CopyError> {
+    let listed = match repo.remote()?.referrers(&repo.source, subject).await? {
+        Some(listed) => Some(listed),
+        None => repo
+            .remote()?
+            .manifest(&repo.source, &referrers_tag(subject))
+            .await?
+            .and_then(|index| Remote::parse_referrers(&index.bytes)),
+    };
+    Ok(listed.into_iter().flatten().any(|(digest, _)| digest == *referrer))
+}
+
+fn referrers_tag(subject: &Digest) -> Reference {
+    Reference::Tag(Subject::of(subject).to_string().parse().expect("a subject's name is a valid tag"))
+}
+
+/// Adds a referrer to the index that stands in for the referrers API.
+async fn add_to_referrers_tag(
+    repo: &Repo,
+    subject: &Digest,
+    referrer: &Digest,
+    descriptor: &[u8],
+) -> Result<(), CopyError> {
+    let (remote, tag) = (repo.remote()?, referrers_tag(subject));
+    let invalid = || {
+        CopyError::Rejected(format!(
+            "the tag {tag} at the remote is no index, so the referrer cannot be listed"
+        ))
+    };
+    // A new index would hide the remote's own referrers, so one 404 is not enough.
+    let mut index = match twice(|| async { Ok(remote.manifest(&repo.source, &tag).await?) }).await? {
+        Some(index) => serde_json::from_slice(&index.bytes).map_err(|_| invalid())?,
+        None => json!({ "schemaVersion": 2, "mediaType": INDEX, "manifests": [] }),
+    };
+    let entries = index.get_mut("manifests").and_then(Value::as_array_mut).ok_or_else(invalid)?;
+    if entries.iter().all(|entry| entry["digest"] != referrer.to_string()) {
+        entries.push(serde_json::from_slice(descriptor).map_err(|_| invalid())?);
+        remote.push_manifest(&repo.source, &tag, INDEX, index.to_string().into()).await?;
+    }
+    Ok(())
+}

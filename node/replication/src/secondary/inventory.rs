@@ -1,0 +1,142 @@
+//! The tags and manifests of a site.
+
+use std::collections::{BTreeMap, HashMap};
+
+use parking_lot::Mutex;
+use trow_api_admin::types::secondary::InventoryEntry;
+use trow_raft_state::{Page, Position, Stamp, StateError, View};
+use trow_raft_types::{Algorithm, Digest, Hasher, PushOrder, Reference, RepoKind, RepoName, SourceOrder};
+
+/// The tags and manifests of one repository.
+#[derive(Default)]
+pub(super) struct Inventory {
+    entries: BTreeMap<Reference, Entry>,
+    /// The referrers of each subject.
+    referrers: HashMap<Digest, Vec<Digest>>,
+}
+
+/// A tag or a manifest.
+#[derive(Clone, Copy)]
+pub(super) struct Entry {
+    pub(super) digest: Digest,
+    pub(super) order: SourceOrder,
+    pub(super) is_referrer: bool,
+}
+
+impl FromIterator<InventoryEntry> for Inventory {
+    fn from_iter<I: IntoIterator<Item = InventoryEntry>>(entries: I) -> Inventory {
+        let mut inventory = Inventory::default();
+        for entry in entries {
+            let InventoryEntry { digest, subject, origin: id, position, .. } = entry;
+            let order = SourceOrder { id, position };
+            inventory
+                .entries
+                .insert(reference(&entry), Entry { digest, order, is_referrer: subject.is_some() });
+            if let Some(subject) = subject {
+                inventory.referrers.entry(subject).or_default().push(digest);
+            }
+        }
+        inventory
+    }
+}
+
+impl Inventory {
+    /// Reads this site's inventory of a repository.
+    pub(super) fn read(view: &View, repo: &RepoName) -> Result<Inventory, StateError> {
+        entries(view, repo, None)?.collect()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Reference, Entry)> {
+        self.entries.iter().map(|(reference, entry)| (reference, *entry))
+    }
+
+    pub(super) fn get(&self, reference: &Reference) -> Option<Entry> {
+        self.entries.get(reference).copied()
+    }
+
+    pub(super) fn digest(&self, reference: &Reference) -> Option<Digest> {
+        self.get(reference).map(|entry| entry.digest)
+    }
+
+    pub(super) fn has(&self, reference: &Reference) -> bool {
+        self.entries.contains_key(reference)
+    }
+
+    pub(super) fn referrers(&self, subject: &Digest) -> &[Digest] {
+        self.referrers.get(subject).map_or(&[], Vec::as_slice)
+    }
+}
+
+pub(super) fn reference(entry: &InventoryEntry) -> Reference {
+    entry.tag.clone().map_or(Reference::Digest(entry.digest), Reference::Tag)
+}
+
+/// Returns the entries of a repository that follow `after`. The tags come first, so that a list whose pages are read
+/// at different times has the manifest of each tag.
+pub(super) fn entries(
+    view: &View,
+    repo: &RepoName,
+    after: Option<&Reference>,
+) -> Result<impl Iterator<Item = Result<InventoryEntry, StateError>>, StateError> {
+    let (tags_from, manifests_from) = match after {
+        None => (Some(Position::default()), Position::default()),
+        Some(tag @ Reference::Tag(_)) => (Some(Position::after(tag)), Position::default()),
+        Some(digest @ Reference::Digest(_)) => (None, Position::after(digest)),
+    };
+    let cluster = view.cluster()?.ok_or(StateError::Row { table: "meta" })?;
+    let entry = move |tag, digest, subject, order: PushOrder| {
+        let SourceOrder { id: origin, position } =
+            order.source.unwrap_or(SourceOrder { id: cluster, position: order.index });
+        InventoryEntry { tag, digest, subject, origin, position }
+    };
+    let tags = Page::all_from(tags_from, move |from| view.tag_rows(repo, from))
+        .map(move |row| row.map(|(tag, row)| entry(Some(tag), row.digest, None, row.push_order())));
+    let manifests = Page::all_from(Some(manifests_from), move |from| view.manifests_of(repo, from))
+        .map(move |row| row.map(|(digest, row)| entry(None, digest, row.subject, row.push_order())));
+    Ok(tags.chain(manifests))
+}
+
+/// Remembers the hash of each repository until that changes, so that an idle pass reads no manifest.
+#[derive(Default)]
+pub(crate) struct Hashes(Mutex<HashMap<RepoName, (Stamp, Option<Digest>)>>);
+
+impl Hashes {
+    /// Returns the local repositories with manifests that follow `after`, each with its hash.
+    pub(super) fn after<'a>(
+        &'a self,
+        view: &'a View,
+        mut after: Option<RepoName>,
+    ) -> impl Iterator<Item = Result<(RepoName, Digest), StateError>> {
+        if after.is_none() {
+            self.0.lock().retain(|_, (stamp, _)| stamp.is_valid());
+        }
+        let mut next = move || {
+            while let Some(repo) = view.next_repo("", after.as_ref().map(RepoName::as_str))? {
+                after = Some(repo.clone());
+                if repo.kind() == RepoKind::Local
+                    && let Some(hash) = self.of(view, &repo)?
+                {
+                    return Ok(Some((repo, hash)));
+                }
+            }
+            Ok(None)
+        };
+        std::iter::from_fn(move || next().transpose())
+    }
+
+    fn of(&self, view: &View, repo: &RepoName) -> Result<Option<Digest>, StateError> {
+        if let Some((_, hash)) = self.0.lock().get(repo).filter(|(stamp, _)| stamp.is_valid()) {
+            return Ok(*hash);
+        }
+        let (stamp, mut hasher) = (view.stamp_of_repo(repo)?, None);
+        for entry in entries(view, repo, None)? {
+            let InventoryEntry { tag, digest, .. } = entry?;
+            // The sites may run different versions, so this format must not change.
+            let line = format!("{} {digest}\n", tag.as_ref().map_or("", |tag| tag.as_str()));
+            hasher.get_or_insert_with(|| Hasher::new(Algorithm::Sha256)).update(line.as_bytes());
+        }
+        let hash = hasher.map(Hasher::finish);
+        self.0.lock().insert(repo.clone(), (stamp, hash));
+        Ok(hash)
+    }
+}
