@@ -69,6 +69,7 @@ pub mod mixed;
 pub mod disk;
 pub mod failpoint;
 pub mod fault;
+pub mod fault_proxy;
 pub mod lagging_follower;
 pub mod link;
 pub mod powered;

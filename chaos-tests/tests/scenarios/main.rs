@@ -50,6 +50,7 @@ mod rolling;
 mod rollout;
 mod scan;
 mod scrub;
+mod secondary;
 mod slow_transfers;
 mod snapshot;
 mod snapshot_kills;

@@ -10,7 +10,7 @@ use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::upstream::Upstream;
 use chaos_tests::wait::until;
 use serde_json::Value;
-use trow_raft_types::command::{DISMISS_LEVEL, REPLICATION_LEVEL, SHARED_RECORD_LEVEL};
+use trow_raft_types::command::{DISMISS_LEVEL, REPLICATION_LEVEL, SECONDARY_LEVEL, SHARED_RECORD_LEVEL};
 
 use super::record::administered;
 use super::writer::Writer;
@@ -35,6 +35,7 @@ pub fn progress(status: &Value) -> Value {
 impl Writer {
     /// Leaves a paused rule with a copied tag, a deleted one and a failed one. The deleted tag is 404 only as long as
     /// the rule remembers it. From level 15 on, there is a purged one too, and from level 23 on, a dismissed repository.
+    /// From level 24 on, the site was also a secondary, and has a rule that pushes.
     pub async fn migration(&mut self, cluster: &Cluster, upstream: &Upstream) -> Result<()> {
         let level = cluster.admin.status(&self.next()).await?["level"].as_u64();
         if level < Some(REPLICATION_LEVEL.into()) {
@@ -73,6 +74,12 @@ impl Writer {
         if purged.is_some() {
             trow(&["delete", &format!("{REPO}:purged"), "--purge"]).await?;
             self.record.gone.push(format!("/v2/{REPO}/manifests/purged"));
+        }
+        if level >= Some(SECONDARY_LEVEL.into()) {
+            let more = "rules:\n  follow: {mode: secondary, from: old}\n  publish: {mode: copy, to: old, paused: true}";
+            std::fs::write(&file, std::fs::read_to_string(&file)?.replace("rules:", more))?;
+            trow(&["replication", "set", &file.display().to_string()]).await?;
+            trow(&["replication", "promote", "follow"]).await?;
         }
         self.keep(format!("/v2/{REPO}/manifests/copied"), copied.digest, Some(MANIFEST), None);
         let policy = administered(&self.next(), POLICY, &self.token).await?;

@@ -18,7 +18,7 @@ use trow_raft_types::Digest;
 
 use super::rules::{HOST, ROBOT, index, remote_with_login, signature_tag};
 
-const SIGNATURE_FORMS: [&str; 2] = ["--new-bundle-format=false", "--new-bundle-format=true"];
+pub const SIGNATURE_FORMS: [&str; 2] = ["--new-bundle-format=false", "--new-bundle-format=true"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_survives_three_leaders_and_verify_finds_exactly_the_planted_faults() {
@@ -75,9 +75,8 @@ async fn has_everything(node: &Client, repo: &Seeded) -> Result<()> {
 }
 
 /// Pushes the multi-platform image `signed:v1`, and signs it in both forms. Returns cosign with its key.
-async fn sign(old: &Registry, dir: &std::path::Path) -> Result<Tool> {
-    let (image, (layout, _)) =
-        (format!("{}/signed:v1", old.address), Layout::multi(&dir.join("layout"), "v1")?);
+pub async fn sign(address: &str, dir: &std::path::Path) -> Result<Tool> {
+    let (image, (layout, _)) = (format!("{address}/signed:v1"), Layout::multi(&dir.join("layout"), "v1")?);
     Tool::new("crane", dir)?.run(&["push", &layout.dir.display().to_string(), &image]).await?;
     let cosign = Tool::new("cosign", dir)?.env("COSIGN_PASSWORD", "");
     cosign.run(&["generate-key-pair"]).await?;
@@ -91,7 +90,7 @@ async fn sign(old: &Registry, dir: &std::path::Path) -> Result<Tool> {
 async fn run() -> Result<()> {
     let (dir, (repos, tags)) = (tempfile::tempdir()?, size((12, 10), (250, 20)));
     let old = Registry::start(&dir.path().join("old")).await?;
-    let (client, cosign) = (old.client(), sign(&old, dir.path()).await?);
+    let (client, cosign) = (old.client(), sign(&old.address, dir.path()).await?);
     let seeding = stream::iter(0..repos).map(|number| seed(&client, format!("team/app{number}"), tags));
     let seeded: Vec<Seeded> = seeding.buffered(12).try_collect().await?;
     let proxy = TokenProxy::start(&old.address, HOST, ROBOT).await?;

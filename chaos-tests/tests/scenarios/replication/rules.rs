@@ -52,14 +52,21 @@ pub fn add(old: &Upstream, repo: &str, tag: &str) -> Image {
     image
 }
 
-/// Adds a referrer of `subject` to a mock registry.
-pub fn add_referrer(old: &Upstream, repo: &str, subject: &Image) -> Result<Image> {
+/// Returns a new referrer of `subject`.
+pub fn referrer(subject: &Image) -> Result<Image> {
     let mut referrer = Image::random(&[100]);
     let mut manifest: Value = serde_json::from_slice(&referrer.manifest)?;
     manifest["subject"] = descriptor(subject);
     manifest["artifactType"] = json!("application/vnd.example.sbom");
     referrer.manifest = manifest.to_string().into();
-    referrer.digest = old.add_manifest(repo, None, referrer.manifest.clone());
+    referrer.digest = Digest::sha256(&referrer.manifest);
+    Ok(referrer)
+}
+
+/// Adds a referrer of `subject` to a mock registry.
+pub fn add_referrer(old: &Upstream, repo: &str, subject: &Image) -> Result<Image> {
+    let referrer = referrer(subject)?;
+    old.add_manifest(repo, None, referrer.manifest.clone());
     for (_, content) in &referrer.blobs {
         old.add_blob(repo, *content);
     }

@@ -1,0 +1,148 @@
+//! Rules that push to another registry.
+
+use anyhow::{Result, ensure};
+use chaos_tests::cluster::Plan;
+use chaos_tests::fault_proxy::{Fault, FaultProxy};
+use chaos_tests::image::Image;
+use chaos_tests::registry::Registry;
+use chaos_tests::report::scenario;
+use chaos_tests::require;
+use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
+use chaos_tests::tool::Tool;
+use chaos_tests::wait::until;
+use serde_json::Value;
+
+use super::large_copy::{SIGNATURE_FORMS, sign};
+use super::rules::{referrer, remote, remote_with_login};
+use crate::pull_through::private::WONDERLAND;
+use crate::secondary::sites::logged_in;
+
+const OPEN: &str = "rules: [{who: [anyone], can: [push, delete], repos: ['**']}]";
+
+async fn set_rule(fixture: &TestCluster, fields: &str) -> Result<()> {
+    let rule = format!("rules:\n  move: {{ mode: copy, to: old, every: 1s, {fields} }}");
+    fixture.set_policy(0, "replication", &rule).await.map(drop)
+}
+
+/// Waits until everything that exists now was pushed or has failed.
+async fn next_pass(fixture: &TestCluster) -> Result<Value> {
+    fixture.expect_exit(0, "replication run move").await?;
+    fixture.until_idle().await
+}
+
+async fn verify_signatures(cosign: &Tool, image: &str) -> Result<()> {
+    for form in SIGNATURE_FORMS {
+        let flags = "verify --insecure-ignore-tlog=true --allow-http-registry --key cosign.pub";
+        cosign.run(&flags.split(' ').chain([form, image]).collect::<Vec<_>>()).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn signed_images_reach_distribution_despite_a_rate_limit_and_a_killed_leader() {
+    if !require::tools(&["docker-registry", "cosign", "crane"]) {
+        return;
+    }
+    scenario("replication-push", LIMIT, async {
+        let dir = tempfile::tempdir()?;
+        let (partner, link) =
+            (Registry::start(&dir.path().join("partner")).await?, FaultProxy::start().await?);
+        link.forward_to([partner.address.clone()]);
+        let mut fixture = TestCluster::start(Plan::of(3).config(&remote(&link.address))).await?;
+        let cosign = sign(&fixture.cluster.nodes[0].client, dir.path()).await?;
+        let mut images = vec![Image::random(&[20_000_000])];
+        images.extend((0..15).map(|_| Image::random(&[1000])));
+        for (number, image) in images.iter().enumerate() {
+            ensure!(image.push(&fixture.nodes[0], "app", &format!("v{number}")).await?.status == 201);
+        }
+        // distribution has no referrers API, so these share one tag.
+        let referrers = [referrer(&images[1])?, referrer(&images[1])?];
+        for image in &referrers {
+            ensure!(image.push(&fixture.nodes[0], "app", &image.digest.to_string()).await?.status == 201);
+        }
+        fixture.push("app", "snapshot").await?;
+        fixture.push("private", "v1").await?;
+
+        link.inject(Fault::Status(429), "PUT /v2/acme/app/blobs", 3);
+        link.inject(Fault::Cut, "PUT /v2/acme/app/manifests/v2", usize::MAX);
+        set_rule(&fixture, "repos: [app, signed], tags: ['v*'], prefix: { target: acme }").await?;
+        fixture.until_rule(WAIT_LIMIT, |rule| rule["copied_tags"].as_u64() > Some(3)).await?;
+        let leader = fixture.cluster.leader(WAIT_LIMIT).await?;
+        fixture.cluster.nodes[leader].kill();
+        fixture.cluster.start_all().await?;
+        ensure!(fixture.rule().await?["caught_up_at"].is_null());
+        link.heal();
+        let rule = next_pass(&fixture).await?;
+        ensure!(rule["failed"] == 0 && rule["caught_up_at"].is_string(), "{rule}");
+
+        let client = partner.client();
+        for (number, image) in images.iter().enumerate() {
+            ensure!(client.manifest("acme/app", &format!("v{number}")).await?.body == image.manifest);
+            for (digest, _) in &image.blobs {
+                chaos_tests::audit::blob(&client, "acme/app", digest).await?;
+            }
+        }
+        let listed = client.manifest("acme/app", &format!("sha256-{}", images[1].digest.hex())).await?;
+        ensure!(
+            referrers.iter().all(|image| String::from_utf8_lossy(&listed.body).contains(&image.digest.hex()))
+        );
+        ensure!(
+            client.manifest("acme/app", "snapshot").await?.status == 404
+                && client.tags("acme/private").await?.status == 404
+        );
+        verify_signatures(&cosign, &format!("{}/acme/signed:v1", partner.address)).await?;
+
+        link.take_requests();
+        let caught_up_at = fixture.rule().await?["caught_up_at"].take();
+        fixture.until_rule(WAIT_LIMIT, |rule| rule["caught_up_at"] != caught_up_at).await?;
+        ensure!(link.take_requests().is_empty(), "an unchanged pass sends requests");
+        fixture.expect_output(0, "replication finish move", "The rule move is finished").await?;
+        fixture.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tag_that_another_trow_rejects_fails_alone_and_nothing_is_deleted_there() {
+    if !require::tools(&["cosign", "crane"]) {
+        return;
+    }
+    scenario("replication-push-trow", LIMIT, async {
+        let dir = tempfile::tempdir()?;
+        let users = dir.path().join("users");
+        std::fs::write(&users, WONDERLAND)?;
+        let mut partner = TestCluster::start(Plan::of(1).config(&format!("auth.htpasswd = {users:?}"))).await?;
+        let access = "rules: [{who: [alice], can: [push, delete], repos: ['**']}, {who: [anyone], can: [pull], repos: [signed]}]\n\
+                      immutable: [{repos: ['**'], tags: ['v*']}]";
+        partner.set_policy(0, "access", access).await?;
+        partner.nodes = vec![logged_in(&partner.nodes[0], ("alice", "wonderland"))];
+        let address = &partner.cluster.nodes[0].client;
+        let fixture = TestCluster::start(Plan::of(1).config(&remote_with_login(address, dir.path(), ("alice", "wonderland"))?)).await?;
+        fixture.set_policy(0, "access", OPEN).await?;
+        let cosign = sign(&fixture.cluster.nodes[0].client, dir.path()).await?;
+        let (theirs, _) = (partner.push("app", "v1").await?, partner.push("app", "latest").await?);
+        let (_, latest, deleted) = (fixture.push("app", "v1").await?, fixture.push("app", "latest").await?, fixture.push("app", "old").await?);
+
+        set_rule(&fixture, "").await?;
+        let rule = next_pass(&fixture).await?;
+        ensure!(rule["failed"] == 1 && rule["failures"].to_string().contains("immutable") && rule["caught_up_at"].is_null(), "{rule}");
+        ensure!(fixture.findings(1).await? == ["app:v1 missing"]);
+        partner.pulls("app", "v1", &theirs).await?;
+        partner.pulls("app", "latest", &latest).await?;
+        verify_signatures(&cosign, &format!("{address}/signed:v1")).await?;
+
+        fixture.expect_exit(0, "delete app:v1").await?;
+        fixture.expect_exit(0, "delete app:old").await?;
+        let moved = fixture.push("app", "latest").await?;
+        until("the tag moves", WAIT_LIMIT, async || partner.pulls("app", "latest", &moved).await.map(|()| true)).await?;
+        fixture.until_rule(WAIT_LIMIT, |rule| rule["failed"] == 0 && rule["caught_up_at"].is_string()).await?;
+        partner.pulls("app", "old", &deleted).await?;
+        partner.expect_exit(0, "delete app:latest").await?;
+        ensure!(fixture.findings(1).await? == ["app:latest missing"]);
+        next_pass(&fixture).await?;
+        partner.pulls("app", "latest", &moved).await?;
+        partner.done()?;
+        fixture.done()
+    })
+    .await;
+}

@@ -1,0 +1,118 @@
+//! Only the primary's own statement deletes anything at a secondary.
+
+use anyhow::ensure;
+use chaos_tests::fault_proxy::Fault;
+use chaos_tests::image::MANIFEST;
+use chaos_tests::report::scenario;
+use chaos_tests::test_cluster::{LIMIT, WAIT_LIMIT};
+use chaos_tests::wait::until;
+
+use super::sites::{Network, caught_up_to, done};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_response_deletes_nothing_and_stops_the_lag() {
+    scenario("secondary-wrong-responses", LIMIT, async {
+        let (_network, [paris, berlin]) = Network::with_sites([1, 1], "").await?;
+        paris.push_signed("app", "v1").await?;
+        berlin.follow("").await?;
+        let faults = [Fault::Body(""), Fault::Body("{}"), Fault::Body("[]"), Fault::Truncate, Fault::Replay];
+        let faults = faults.into_iter().chain([401, 404, 500].map(Fault::Status));
+        for (number, fault) in faults.enumerate() {
+            let path = ["inventory/repository?", "inventory?", "shared?"][number % 3];
+            let before = berlin.inventory().await?;
+            paris.link.inject(fault.clone(), path, usize::MAX);
+            // This makes the repository differ, so that it is listed.
+            paris.push("app", &format!("new{number}")).await?;
+            let pushed_at = trow_raft_types::clock::now();
+            let status = berlin.until_status("follow", |rule| rule["problem"].is_string()).await?;
+            ensure!(caught_up_to(&status) < Some(pushed_at), "{fault:?}: {status}");
+            let after = berlin.inventory().await?;
+            ensure!(
+                before.keys().all(|name| after.contains_key(name)),
+                "{fault:?} for {path} has deleted images"
+            );
+            berlin.expect_output(0, "robot list", "robot+replica").await?;
+            paris.link.heal();
+            berlin.catch_up("follow").await?;
+            berlin.until_status("follow", |rule| rule["problem"].is_null()).await?;
+        }
+        berlin.equals(&paris).await?;
+        done([paris, berlin])
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pass_with_more_deletions_than_the_limit_applies_none() {
+    scenario("secondary-max-deletes", LIMIT, async {
+        let (_network, [paris, berlin]) = Network::with_sites([1, 1], "").await?;
+        let image = paris.push("app", "v0").await?;
+        for number in 1..499 {
+            ensure!(
+                paris.nodes[0]
+                    .put_manifest("app", &format!("v{number}"), MANIFEST, image.manifest.clone())
+                    .await?
+                    .ok()
+            );
+        }
+        berlin.follow("max_deletes: 100").await?;
+        paris.expect_exit(0, "delete app").await?;
+        let later = paris.push("other", "v1").await?;
+        let status = berlin.catch_up("follow").await?;
+        ensure!(
+            status["warnings"].to_string().contains("500 references, which exceeds `max_deletes: 100`"),
+            "{status}"
+        );
+        ensure!(
+            berlin.inventory().await?.len() == 502
+                && !berlin.warnings("replication_undeleted").await?.is_empty()
+        );
+        berlin.pulls("other", "v1", &later).await?;
+        berlin.expect_output(1, "replication verify follow", "500 extra").await?;
+
+        berlin.set_secondary("follow", "max_deletes: 500").await?;
+        berlin.catch_up("follow").await?;
+        berlin.equals(&paris).await?;
+        ensure!(berlin.warnings("replication_undeleted").await?.is_empty());
+        berlin.expect_output(0, "audit --type image.deleted --actor replication:follow", "app").await?;
+        done([paris, berlin])
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deletions_wait_for_the_images_that_replace_them_and_can_be_undone_after_a_promotion() {
+    scenario("secondary-deletions", LIMIT, async {
+        let (_network, [paris, berlin]) = Network::with_sites([1, 1], "").await?;
+        let old = paris.push("app", "old").await?;
+        paris.push_signed("gone", "v1").await?;
+        berlin.follow("").await?;
+        let signed = berlin.inventory().await?.into_keys().filter(|name| name.starts_with("gone"));
+        let signed: Vec<String> = signed.collect();
+
+        paris.link.inject(Fault::Status(500), "/blobs/", usize::MAX);
+        paris.push("app", "new").await?;
+        paris.push("gone", "v2").await?;
+        paris.expect_exit(0, &format!("delete app@{}", old.digest)).await?;
+        let is_stuck = |rule: &serde_json::Value| rule["failed"] == 4;
+        berlin.until_status("follow", is_stuck).await?;
+        paris.expect_exit(0, "delete gone").await?;
+        let is_deleted = async || Ok(!berlin.inventory().await?.keys().any(|name| name.starts_with("gone")));
+        until("the repository is deleted despite its failed image", WAIT_LIMIT, is_deleted).await?;
+        berlin.pulls("app", "old", &old).await?;
+        paris.link.heal();
+        let status = berlin.catch_up("follow").await?;
+        ensure!(status["failed"] == 0 && status["repositories"] == 1, "{status}");
+        berlin.equals(&paris).await?;
+
+        berlin.expect_exit(0, "replication promote follow").await?;
+        berlin.expect_exit(0, "undelete gone").await?;
+        let restored = berlin.inventory().await?;
+        ensure!(
+            signed.iter().all(|name| restored.contains_key(name)),
+            "{restored:?} lacks some of {signed:?}"
+        );
+        done([paris, berlin])
+    })
+    .await;
+}
