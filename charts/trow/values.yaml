@@ -65,7 +65,7 @@ events: {}                   # Event sinks (webhook notifications) by name. Each
 tls:
   existingSecret: ""         # Secret of type `kubernetes.io/tls`. Enables HTTPS for clients.
 
-remotes: {}                  # Registries that replication rules copy from, by name. Each has an `endpoint`, and optionally `connectTo`, `allowPrivate`, `insecure`, `realms`, `bandwidth`, `existingSecret` (type `kubernetes.io/dockerconfigjson`) and `caSecret` (key `ca.crt`).
+remotes: {}                  # Registries that replication rules copy from or to, by name. Each has an `endpoint`, and optionally `connectTo`, `allowPrivate`, `insecure`, `realms`, `bandwidth`, `existingSecret` (type `kubernetes.io/dockerconfigjson`) and `caSecret` (key `ca.crt`).
 
 upstreams:
   existingSecret: ""         # Secret of type `kubernetes.io/dockerconfigjson` with credentials for upstream registries.

@@ -2835,7 +2835,7 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: "The replication rule {{ $labels.rule }} is held because the cluster was restored or recovered"
+            summary: "The replication rule {{ $labels.rule }} is held and waits for approval"
             description: >-
               The rule copies nothing until you run `trow replication approve RULE`.
               If this cluster should not copy from the source, remove the rule.
