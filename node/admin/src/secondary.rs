@@ -14,7 +14,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use trow_api_admin::endpoints::secondary::{
-    GetSharedValue, ListInventory, ListReleaseAges, ListRepositoryInventory, ListShared,
+    Acknowledge, GetSharedValue, ListInventory, ListReleaseAges, ListRepositoryInventory, ListShared,
 };
 use trow_api_admin::types::secondary::{
     InventoryEntry, PrimaryPage, RepositoryHash, SharedEntry, SharedValue,
@@ -22,7 +22,7 @@ use trow_api_admin::types::secondary::{
 use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
 use trow_raft_types::Digest;
-use trow_replication::{CopyError, Primary, Replication, SharedDifference, SharedState};
+use trow_replication::{CopyError, Effect, Primary, Replication, SharedDifference, SharedState};
 
 use crate::apply::Applier;
 use crate::error::AdminError;
@@ -62,8 +62,13 @@ impl SharedState for Site {
         &'a self,
         primary: &'a Primary,
         notes: &'a mut Vec<String>,
-    ) -> BoxFuture<'a, Result<(), CopyError>> {
-        async move { self.execute(primary, self.plan(primary, notes).await?).await }.boxed()
+    ) -> BoxFuture<'a, Result<bool, CopyError>> {
+        async move {
+            let plan = self.plan(primary, notes).await?;
+            let has_changes = !plan.changes.is_empty();
+            self.execute(primary, plan).await.map(|()| has_changes)
+        }
+        .boxed()
     }
 
     fn differences<'a>(
@@ -75,10 +80,15 @@ impl SharedState for Site {
             let plan = self.plan(primary, notes).await?;
             let unknown = plan.unknown.iter().map(|kind| SharedDifference {
                 name: format!("records of the kind {kind}"),
-                is_extra: false,
+                effect: Effect::Added,
             });
             let changed = plan.changes.iter().filter_map(|change| {
-                Some(SharedDifference { name: change.description()?.name, is_extra: change.new.is_none() })
+                let effect = match (&change.old, &change.new) {
+                    (_, None) => Effect::Deleted,
+                    (None, _) => Effect::Added,
+                    _ => Effect::Replaced,
+                };
+                Some(SharedDifference { name: change.description()?.name, effect })
             });
             Ok(changed.chain(unknown).collect())
         }
@@ -97,6 +107,7 @@ pub(crate) fn routes(routes: &mut Scope<'_, Replication>) {
     routes.add(list_shared);
     routes.add(shared_value);
     routes.add(release_ages);
+    routes.add(acknowledge);
 }
 
 type Paged<T> = Result<Committed<PrimaryPage<T>>, AdminError>;
@@ -116,6 +127,12 @@ async fn repository(r: Request<ListRepositoryInventory, Replication>) -> Paged<I
 
 async fn release_ages(r: Request<ListReleaseAges, Replication>) -> Paged<SharedValue> {
     respond(r.state.release_ages(r.parameters()?).await?)
+}
+
+async fn acknowledge(r: Request<Acknowledge, Replication>) -> Paged<SharedEntry> {
+    let Acknowledge { secondary, nonce } = r.parameters()?;
+    r.state.acknowledge(r.actor(), &secondary).await?;
+    respond(r.state.primary_page(nonce, |_| Ok((Vec::new(), None))).await?)
 }
 
 async fn list_shared(r: Request<ListShared, Replication>) -> Paged<SharedEntry> {

@@ -139,7 +139,7 @@ pub enum Command {
     Export(export::Export),
     /// Verify and import images from a directory or archive
     Import(import::Import),
-    /// Copy or migrate images from other registries
+    /// Copy images from or to other registries, or follow another site
     #[command(subcommand)]
     Replication(replication::Replication),
     /// Back up a running cluster to a directory or an S3 bucket

@@ -24,6 +24,7 @@ use crate::blob;
 use crate::context::DOWNLOADS;
 use crate::error::CopyError;
 use crate::repository::{DEPTH_MAX, Repo, not_served, twice};
+use crate::secondary::rescue;
 pub(crate) use attachments::tags as attachment_tags;
 
 /// The maximum number of manifests in one image, with its attachments.
@@ -109,7 +110,7 @@ impl Job<'_> {
             let (digest, mut source) = (found.digest, Some(found.digest));
             self.referrers_indexes
                 .extend(attachments::is_referrers_tag(&reference, &digest).then_some(digest));
-            let decision = match Decision::of(local, source) {
+            let decision = match rescue::decide(self.repo, local, digest)? {
                 _ if self.is_purged(&digest)? => {
                     // Otherwise the tag's earlier copy would pass for a local change.
                     source = local.seen.filter(|_| local.target == local.seen).or(source);

@@ -48,7 +48,7 @@ use context::Context;
 pub use context::{DiskSpace, ReplicationParts};
 pub use error::{CopyError, RequestError};
 pub use finished::{remember_finished, restarted_rules};
-pub use secondary::{Primary, SharedDifference, SharedState};
+pub use secondary::{Effect, Primary, SharedDifference, SharedState};
 pub use status::status;
 
 /// A node's part in replication. Cheap to clone.

@@ -40,6 +40,7 @@ pub(crate) async fn begin(rule: &RuleHandle, is_requested: bool) -> Result<(), C
 /// Starts a pass, by queuing a listing of each repository.
 pub(crate) async fn start(rule: Arc<RuleHandle>, is_requested: bool) -> Result<(), CopyError> {
     begin(&rule, is_requested).await?;
+    crate::secondary::rescue::check_history(&rule).await?;
     let (names, selector) = (source_repositories(&rule).await?.0, rule.clone());
     let listings = blocking(move || {
         let mut listings = Vec::new();

@@ -148,11 +148,15 @@ impl Replication {
     ) -> Result<Option<String>, RequestError> {
         let name = &rule.name;
         if view.rule(name)?.is_some_and(|row| row.is_finished && row.identity == rule.spec().identity) {
-            // A promoted site needs the record of its finished rule to collect the old primary's last pushes.
-            return Ok((rule.mode != Mode::Secondary).then(|| {
-                format!(
+            return Ok(Some(match rule.mode {
+                Mode::Secondary => format!(
+                    "the rule {name} is finished, and does not make this site read-only. Keep it until {0} has \
+                     rejoined. To follow {0} again, give the rule a new name",
+                    rule.remote
+                ),
+                _ => format!(
                     "the rule {name} is finished and copies nothing: remove it, or rename it to start over"
-                )
+                ),
             }));
         }
         let remote = self
@@ -215,6 +219,14 @@ fn check_role(
     if let Some(Rule { name, .. }) = owners.unfinished().iter().skip(1).find(is_secondary) {
         return conflict(format!(
             "the secondary rule {name} must precede all other unfinished rules with `from`"
+        ));
+    }
+    if owners.unfinished().first().is_some_and(|rule| is_secondary(&rule))
+        && let Some(Rule { name, .. }) = owners.unfinished().iter().find(|rule| rule.mode == Mode::Migrate)
+    {
+        return conflict(format!(
+            "a secondary relays nothing, so the images that the migration {name} has not copied would get 404: finish \
+             or remove that rule first"
         ));
     }
     match (owners.unfinished().first().filter(is_secondary), current) {

@@ -8,11 +8,12 @@
 
 mod selection;
 mod send;
+mod signatures;
 pub(crate) mod verify;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -25,6 +26,7 @@ use trow_raft_types::{Digest, Reference, RepoName};
 use crate::error::CopyError;
 use crate::repository::Repo;
 use crate::rule::RuleHandle;
+use selection::{Selection, UnusualTags};
 
 /// How long a confirmation lasts. After that, an image that was deleted at the remote is pushed again.
 const CONFIRMATION_LIFE: Duration = Duration::from_secs(24 * 3600);
@@ -34,13 +36,26 @@ pub(crate) struct Pusher {
     rule: Arc<RuleHandle>,
     /// The digest that the remote has for each reference, and the time at which that was confirmed.
     confirmed: Mutex<HashMap<WorkItem, (Digest, Instant)>>,
+    /// The manifests that were found at the remote with all their parts, since the last pass began.
+    whole: Mutex<HashSet<WorkItem>>,
+    /// As of the last pass. Finding these takes a scan of the repository.
+    unusual_tags: Mutex<HashMap<RepoName, Arc<UnusualTags>>>,
+    /// The start of the last requested pass. Until that is complete, every tag is overwritten.
+    requested_at: AtomicU64,
     /// Whether a pass has removed what the rule no longer selects from the queue.
     has_passed: AtomicBool,
 }
 
 impl Pusher {
     pub(crate) fn new(rule: Arc<RuleHandle>) -> Pusher {
-        Pusher { rule, confirmed: Mutex::default(), has_passed: AtomicBool::new(false) }
+        Pusher {
+            rule,
+            confirmed: Mutex::default(),
+            whole: Mutex::default(),
+            unusual_tags: Mutex::default(),
+            requested_at: AtomicU64::new(0),
+            has_passed: AtomicBool::new(false),
+        }
     }
 
     pub(crate) fn has_passed(&self) -> bool {
@@ -52,6 +67,10 @@ impl Pusher {
         let rule = &self.rule;
         crate::pass::begin(rule, is_requested).await?;
         self.confirmed.lock().retain(|_, (_, at)| !is_requested && at.elapsed() < CONFIRMATION_LIFE);
+        self.whole.lock().clear();
+        if is_requested {
+            self.requested_at.store(rule.row()?.pass_started_at, Ordering::Relaxed);
+        }
         let reader = rule.clone();
         let names = blocking(move || {
             let view = reader.cx.metadata.local();
@@ -72,7 +91,12 @@ impl Pusher {
         let (rule, this, repo) = (&self.rule, self.clone(), name.clone());
         let (add, remove, is_selected) = blocking(move || {
             let view = this.rule.cx.metadata.local();
-            let selected = selection::references(&view, &this.rule.rule, &repo)?;
+            let Selection { references: selected, unusual_tags } =
+                selection::of(&view, &this.rule.rule, &repo)?;
+            match unusual_tags.is_empty() {
+                true => this.unusual_tags.lock().remove(&repo),
+                false => this.unusual_tags.lock().insert(repo.clone(), Arc::new(unusual_tags)),
+            };
             let queued = BTreeSet::from_iter(view.queued_in(this.rule.id, &repo, usize::MAX)?);
             let items = selected
                 .iter()

@@ -21,7 +21,7 @@ pub(crate) struct RuleHandle {
     pub(crate) rule: Rule,
     /// The ID of its rows. A rule that is not set has the ID 0, and no rows.
     pub(crate) id: u64,
-    /// Limits the concurrent downloads of large blobs.
+    /// Limits the concurrent downloads of large blobs, or the uploads of a rule that pushes.
     pub(crate) downloads: Arc<Semaphore>,
 }
 

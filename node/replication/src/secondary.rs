@@ -7,6 +7,7 @@
 //!   does.
 //! - **Invariant:** the lag advances only to the start of a pass whose changes have all arrived (`progress`).
 
+mod acknowledgements;
 pub(crate) mod compare;
 mod copy;
 mod deletions;
@@ -15,6 +16,7 @@ mod pass;
 mod primary;
 mod progress;
 mod release_ages;
+pub(crate) mod rescue;
 mod serve;
 pub(crate) mod verify;
 
@@ -35,12 +37,12 @@ use progress::Progress;
 /// The policies and accounts, which a secondary copies.
 pub trait SharedState: Send + Sync {
     /// Makes this site's the same as the primary's, and adds the differences that remain by design to `notes`. A change
-    /// that fails does not prevent the others.
+    /// that fails does not prevent the others. Returns whether there were any.
     fn copy<'a>(
         &'a self,
         primary: &'a Primary,
         notes: &'a mut Vec<String>,
-    ) -> BoxFuture<'a, Result<(), CopyError>>;
+    ) -> BoxFuture<'a, Result<bool, CopyError>>;
 
     /// Returns what [`SharedState::copy`] would change, and adds to `notes` in the same way.
     fn differences<'a>(
@@ -54,8 +56,19 @@ pub trait SharedState: Send + Sync {
 pub struct SharedDifference {
     /// Its name, for display.
     pub name: String,
-    /// Whether only this site has it.
-    pub is_extra: bool,
+    /// What copying does to it.
+    pub effect: Effect,
+}
+
+/// What copying does to a policy or an account.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Effect {
+    /// Only the primary has it.
+    Added,
+    /// Both sites have it.
+    Replaced,
+    /// Only this site has it.
+    Deleted,
 }
 
 /// What the leader of a secondary keeps in memory. The next leader starts with a pass.

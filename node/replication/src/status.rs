@@ -61,7 +61,7 @@ pub fn status(view: &View, only: Option<&str>, failures_max: usize) -> Result<Re
                     || !row.has_read_catalog
                     || row.waiting_listings > 0
                     || is_completing),
-            caught_up_at: time(row.last_complete_pass()),
+            caught_up_at: time(caught_up_at(&row)),
             lag_ms: lag(&row),
             max_lag_ms: u64::try_from(rule.max_lag.as_millis()).unwrap_or(u64::MAX),
             last_relayed_at: time(row.relayed_at),
@@ -81,8 +81,17 @@ pub fn status(view: &View, only: Option<&str>, failures_max: usize) -> Result<Re
     Ok(ReplicationStatus { revision: view.replication_revision()?, rules, stale: false })
 }
 
+/// How far in the future a pass may have started. A later time is from a wrong clock, and counts as none.
+const SKEW_MAX_MS: u64 = 10_000;
+
+/// Returns the start of the last complete pass, or 0.
+fn caught_up_at(row: &RuleRow) -> u64 {
+    let at = row.last_complete_pass();
+    if row.is_secondary() && at > clock::now() + SKEW_MAX_MS { 0 } else { at }
+}
+
 fn lag(row: &RuleRow) -> u64 {
-    match row.last_complete_pass() {
+    match caught_up_at(row) {
         _ if row.is_finished => 0,
         // Until its first complete pass, a secondary may lack images of any age.
         since if row.is_secondary() => clock::now().saturating_sub(since),

@@ -14,12 +14,21 @@ impl WarningSource for Replication {
         let rules = crate::status(view, None, 0)?.rules;
         let has_remote = |rule: &RuleStatus| self.0.remotes.contains_key(&rule.remote);
         let mut warnings: Vec<_> = rules.iter().filter_map(|rule| warning(rule, has_remote(rule))).collect();
-        if let Some((name, _)) = view.secondary_rule()?.filter(|(_, row)| !row.undeleted.is_empty()) {
-            warnings.push(Finding::warning(
+        let Some((name, row)) = view.secondary_rule()? else { return Ok(warnings) };
+        for (findings, kind, text) in [
+            (
+                row.undeleted,
                 "replication_undeleted",
-                "this secondary keeps images that its primary has deleted".to_owned(),
-                format!("see `trow replication status {name}`"),
-            ));
+                "this secondary keeps images that its primary has deleted",
+            ),
+            (
+                row.notes,
+                "replication_differs",
+                "this secondary has differences that following its primary does not resolve",
+            ),
+        ] {
+            let see = format!("see `trow replication status {name}`");
+            warnings.extend((!findings.is_empty()).then(|| Finding::warning(kind, text.to_owned(), see)));
         }
         Ok(warnings)
     }

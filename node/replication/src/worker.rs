@@ -28,7 +28,7 @@ use crate::secondary::SharedState;
 use backoff::{Backoff, DELAY_MAX};
 use engine::Engine;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of concurrent items from each lane. A client never waits for a slot of background work.
 const SLOTS: [(Lane, usize); 6] = [
     (Lane::Urgent, 8),
@@ -187,9 +187,16 @@ impl Worker {
         Ok(())
     }
 
-    /// Fails if the settings or a full disk prevent all copying.
+    /// Fails if the settings, a full disk or outdated tags prevent all copying.
     fn blocker(&self) -> Result<(), CopyError> {
-        let min_free = self.rule.remote()?.settings.min_free;
+        let (min_free, view) = (self.rule.remote()?.settings.min_free, self.rule.cx.metadata.local());
+        if let Some((name, row)) = view.secondary_rule()?.filter(|_| self.rule.rule.is_push)
+            && (view.is_held(&row)? || row.caught_up_at == 0)
+        {
+            return Err(CopyError::Local(format!(
+                "this site's tags may be outdated until the rule {name} has caught up"
+            )));
+        }
         match (self.rule.cx.disks)()
             .into_iter()
             .find(|disk| !self.rule.rule.is_push && disk.available < disk.total / 100 * u64::from(min_free))

@@ -45,6 +45,11 @@ impl RuleRow {
         self.identity.starts_with(SECONDARY_PREFIX)
     }
 
+    /// Returns whether this is a `secondary` rule that has followed its primary, and is finished.
+    pub fn is_promoted(&self) -> bool {
+        self.is_finished && self.primary().is_some()
+    }
+
     /// Returns whether the rule pushes to its remote.
     pub fn is_push(&self) -> bool {
         self.identity.starts_with(PUSH_PREFIX)
@@ -57,7 +62,11 @@ impl RuleRow {
 
     /// Returns the last known position of the primary, once the rule has been approved.
     pub fn primary(&self) -> Option<PrimaryPosition> {
-        self.primary_cluster.map(|id| PrimaryPosition { cluster: ClusterId(id), index: self.primary_index })
+        self.primary_cluster.map(|id| PrimaryPosition {
+            cluster: ClusterId(id),
+            index: self.primary_index,
+            acknowledged: self.primary_acknowledged,
+        })
     }
 }
 

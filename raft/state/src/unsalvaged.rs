@@ -157,6 +157,6 @@ fn of_record(name: RecordName) -> Option<Unsalvaged> {
         | R::CacheInUse | R::CacheMovedTag | R::ReleaseFormat | R::ReleaseWorkloads | R::ScanPulled | R::WorkloadImage
         | R::WorkloadList
         // These only describe the old cluster's status.
-        | R::ApplyLease | R::DeclarationStatus | R::ReplacedPolicies | R::ScanWorker | R::SsoStatus => return None,
+        | R::ApplyLease | R::DeclarationStatus | R::ReplacedPolicies | R::ScanWorker | R::Secondary | R::SsoStatus => return None,
     })
 }

@@ -158,6 +158,9 @@ pub struct PrimaryPosition {
     pub cluster: ClusterId,
     /// Its log index.
     pub index: u64,
+    /// The log index at which this secondary last acknowledged changes there, or 0. Unlike `index`, this stays lower
+    /// after a rollback.
+    pub acknowledged: u64,
 }
 
 /// A change to the state of a `secondary` rule. A held rule accepts only [`SecondaryStep::Approve`].
@@ -192,7 +195,9 @@ impl RuleSpec {
 impl PrimaryPosition {
     /// Returns whether a primary can reach this position from `earlier` without losing anything.
     pub fn continues(self, earlier: PrimaryPosition) -> bool {
-        self.cluster == earlier.cluster && self.index >= earlier.index
+        self.cluster == earlier.cluster
+            && self.index >= earlier.index
+            && self.acknowledged >= earlier.acknowledged
     }
 }
 

@@ -71,3 +71,16 @@ pub struct ListReleaseAges {
     pub after: Option<String>,
 }
 endpoint!(ListReleaseAges: GET "replication/release-ages", Access::REPLICATE, Empty => Json<PrimaryPage<SharedValue>>);
+
+/// Records that a secondary has seen the current state.
+///
+/// A cluster that is rolled back loses the record, by which the secondary notices that. The page is empty.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Acknowledge {
+    /// The secondary's cluster ID.
+    pub secondary: String,
+    /// Any number, which the response repeats.
+    #[serde(default)]
+    pub nonce: u64,
+}
+endpoint!(Acknowledge: POST "replication/acknowledge", Access::REPLICATE, Empty => Json<PrimaryPage<SharedEntry>>);

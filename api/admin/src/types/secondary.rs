@@ -2,6 +2,8 @@
 //!
 //! No field has a default, so an empty or truncated response never passes for an empty list.
 
+use std::collections::BTreeMap;
+
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,6 +20,8 @@ pub struct PrimaryPage<T> {
     pub cluster: ClusterId,
     /// The log index.
     pub index: u64,
+    /// The log index of each secondary's last acknowledgement, by its cluster ID.
+    pub acknowledged: BTreeMap<String, u64>,
     /// Whether the cluster accepts changes.
     pub role: SiteRole,
     /// Whether a migration into the cluster is unfinished. The lists omit what it has not copied.
@@ -47,7 +51,7 @@ pub struct RepositoryHash {
     /// Its name.
     #[schemars(with = "String")]
     pub repo: RepoName,
-    /// A hash of its tags and manifest digests.
+    /// A hash of its entries.
     #[schemars(with = "String")]
     pub hash: Digest,
 }
@@ -66,6 +70,9 @@ pub struct InventoryEntry {
     #[serde(deserialize_with = "Option::deserialize")]
     #[schemars(with = "Option<String>")]
     pub subject: Option<Digest>,
+    /// The non-distributable layers of a manifest that the repository stores.
+    #[schemars(with = "Vec<String>")]
+    pub foreign_layers: Vec<Digest>,
     /// The cluster that received the push.
     #[schemars(with = "String")]
     pub origin: ClusterId,
@@ -113,14 +120,14 @@ impl SharedValue {
 pub struct Losses {
     /// Identifies this list. Pass it as `discard` to approve the rule.
     pub id: String,
-    /// The tags, manifests and accounts that only this site has.
+    /// The images, policies and accounts that following the primary deletes or changes.
     pub losses: Vec<Loss>,
 }
 
-/// Something that a secondary has and its primary lacks.
+/// Something that a secondary has in another state than its primary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Loss {
-    /// `REPO:TAG`, `REPO@DIGEST`, or an account or trust root.
+    /// `REPO:TAG`, `REPO@DIGEST`, or a policy, account or trust root.
     pub name: String,
     /// What following the primary does to it.
     pub effect: String,

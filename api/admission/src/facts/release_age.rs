@@ -195,6 +195,17 @@ impl FactSources {
         let (held, mut skipped) = (resolved.held.as_ref().map(|held| held.digest), Vec::new());
         let is_deleted = matches!(pulled, Ok(Err(PullError::NotFound)));
         while let Some(chosen) = resolved.chosen.filter(|chosen| chosen.is_kept || !is_deleted) {
+            // Another node or site may have confirmed a release that this site has not cached.
+            if let Ok(Ok(pulled)) = &pulled
+                && pulled.digest != chosen.digest
+                && !chosen.is_kept
+                && self
+                    .releases(name, |it| it.age(pulled.digest, Consumer::Namespace(tenant)))?
+                    .satisfies(minimum)
+                && self.is_unreachable(name, chosen.digest, pulled.stale.is_some(), deadline).await
+            {
+                return Ok(Some(pulled.digest));
+            }
             // The Kubernetes nodes may have an image that the namespace keeps.
             if held.is_none() || chosen.is_kept || !self.is_lost(name, chosen.digest, deadline).await {
                 return Ok(Some(chosen.digest));
@@ -248,6 +259,21 @@ impl FactSources {
                 && matches!(self.upstreams.look_up(name, &Reference::Digest(digest), 0).await, Ok(None))
         };
         timeout(within(LOOKUP_WAIT, deadline), check).await.unwrap_or_default()
+    }
+
+    /// Returns whether an image is not cached, and the upstream fails. A slow response counts if it `has_failed` before.
+    async fn is_unreachable(
+        &self,
+        name: &UpstreamName,
+        digest: Digest,
+        has_failed: bool,
+        deadline: Instant,
+    ) -> bool {
+        let check = async {
+            !self.upstreams.is_cached(name, digest).await
+                && self.upstreams.look_up(name, &Reference::Digest(digest), 0).await.is_err()
+        };
+        timeout(within(LOOKUP_WAIT, deadline), check).await.unwrap_or(has_failed)
     }
 
     /// Returns the upstream's current digest for the image's tag, if the tenant may not use it.

@@ -4,6 +4,7 @@ use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::fault_proxy::{Fault, FaultProxy};
 use chaos_tests::image::Image;
+use chaos_tests::layout::INDEX;
 use chaos_tests::registry::Registry;
 use chaos_tests::report::scenario;
 use chaos_tests::require;
@@ -11,9 +12,10 @@ use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::tool::Tool;
 use chaos_tests::wait::until;
 use serde_json::Value;
+use trow_raft_types::Digest;
 
 use super::large_copy::{SIGNATURE_FORMS, sign};
-use super::rules::{referrer, remote, remote_with_login};
+use super::rules::{index, referrer, remote, remote_with_login, signature_tag};
 use crate::pull_through::private::WONDERLAND;
 use crate::secondary::sites::logged_in;
 
@@ -141,6 +143,46 @@ async fn a_tag_that_another_trow_rejects_fails_alone_and_nothing_is_deleted_ther
         ensure!(fixture.findings(1).await? == ["app:latest missing"]);
         next_pass(&fixture).await?;
         partner.pulls("app", "latest", &moved).await?;
+        partner.done()?;
+        fixture.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_repairs_missing_parts_but_keeps_what_others_have_pushed_to_the_remote() {
+    scenario("replication-push-again", LIMIT, async {
+        let partner = TestCluster::start(Plan::of(1)).await?;
+        let mut fixture =
+            TestCluster::start(Plan::of(1).config(&remote(&partner.cluster.nodes[0].client))).await?;
+        partner.set_policy(0, "access", OPEN).await?;
+        let (child, signature) = (Image::random(&[100]), Image::random(&[100]));
+        let (node, list) = (&fixture.nodes[0], index(&[&child]));
+        let signature_tag = format!("acme-{}", signature_tag(&Digest::sha256(&list)));
+        child.push(node, "app", &child.digest.to_string()).await?;
+        ensure!(node.put_manifest("app", "v1", INDEX, list).await?.status == 201);
+        signature.push(node, "app", &signature_tag).await?;
+        let own = fixture.push("app", "v2").await?;
+        set_rule(&fixture, "tags: ['v*']").await?;
+        fixture.until_rule(WAIT_LIMIT, |rule| rule["caught_up_at"].is_string()).await?;
+        partner.pulls("app", &signature_tag, &signature).await?;
+
+        let countersigned = Image::of([&signature.blobs[..], &Image::random(&[100]).blobs[1..]].concat());
+        countersigned.push(&partner.nodes[0], "app", &signature_tag).await?;
+        let (newer, there) = (partner.push("app", "v2").await?, &partner.nodes[0]);
+        let delete = there.request(reqwest::Method::DELETE, &format!("/v2/app/manifests/{}", child.digest));
+        ensure!(there.send("DELETE", delete).await?.status == 202);
+        fixture.cluster.nodes[0].kill();
+        fixture.cluster.start_all().await?;
+        let rule = fixture.until_rule(WAIT_LIMIT, |rule| rule["failed"] == 1 && rule["waiting"] == 0).await?;
+        ensure!(rule["failures"].to_string().contains("has moved at the remote"), "{rule}");
+        partner.pulls("app", "v2", &newer).await?;
+        partner.pulls("app", &child.digest.to_string(), &child).await?;
+
+        next_pass(&fixture).await?;
+        partner.pulls("app", "v2", &own).await?;
+        partner.pulls("app", &signature_tag, &countersigned).await?;
+        ensure!(fixture.findings(0).await?.is_empty());
         partner.done()?;
         fixture.done()
     })

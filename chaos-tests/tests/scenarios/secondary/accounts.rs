@@ -100,9 +100,7 @@ async fn revocations_arrive_while_images_fail_and_the_image_policy_stalls() {
         };
         ensure!(statuses().await? == [200; 6], "{:?}", statuses().await?);
         berlin.expect_output(0, "trust-root list", "corp").await?;
-        for command in
-            ["sso block ann@example.com", "robot delete ci", "robot disable ci", "trust-root delete corp"]
-        {
+        for command in ["sso block ann@example.com", "robot delete ci", "trust-root delete corp"] {
             berlin.expect_output(1, command, "read-only secondary").await?;
         }
 
@@ -169,6 +167,59 @@ async fn a_secondary_learns_the_age_of_upstream_images_and_keeps_its_own() {
             Ok(theirs.iter().all(|record| own.contains(record)))
         };
         until("the secondary has the records of both sites", WAIT_LIMIT, is_merged).await?;
+        done([paris, berlin])
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_account_that_is_disabled_at_the_secondary_stays_disabled_there_with_a_warning() {
+    scenario("secondary-disable", LIMIT, async {
+        let (_network, [paris, berlin]) = Network::with_sites([1, 1], "").await?;
+        paris.push(REPO, "v1").await?;
+        berlin.follow("").await?;
+        let leaked = ("robot+replica", &*super::sites::secret("replica"));
+        ensure!(pull(&berlin, leaked).await? == 200);
+        berlin.expect_output(0, "robot disable replica", "disable it there too").await?;
+        ensure!(berlin.catch_up("follow").await?["warnings"].to_string().contains("works at the primary"));
+        ensure!(
+            pull(&berlin, leaked).await? == 401 && !berlin.warnings("replication_differs").await?.is_empty()
+        );
+        done([paris, berlin])
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn during_an_upstream_outage_pods_are_not_pinned_to_a_release_that_only_the_primary_has_cached() {
+    scenario("secondary-uncached-release", LIMIT, async {
+        let mut upstream = Upstream::start().await?;
+        let settings = format!("upstream.tag_ttl = '1s'\n{}", upstream.settings("example.test"));
+        let (_network, [paris, berlin]) = Network::with_sites([1, 1], &settings).await?;
+        let [old, new] = [(); 2].map(|()| Image::random(&[100]));
+        let serves = async |site: &Site, image: &Image| {
+            let is_served = async || {
+                Ok(site.nodes[0].manifest("f/example.test/base", "v1").await?.body == image.manifest)
+            };
+            until("the release is old enough", WAIT_LIMIT, is_served).await
+        };
+        upstream.add("base", "v1", &old);
+        paris
+            .set_policy(0, "policy", "default: allow\nminimumReleaseAge: 2s\nmutate: { tagToDigest: true }")
+            .await?;
+        berlin.follow("").await?;
+        serves(&paris, &old).await?;
+        serves(&berlin, &old).await?;
+        berlin.expect_exit(0, "warm example.test/base:v1").await?;
+        berlin.set_secondary("follow", "paused: true").await?;
+        upstream.add("base", "v1", &new);
+        serves(&paris, &new).await?;
+        upstream.down().await;
+        berlin.set_secondary("follow", "").await?;
+        berlin.catch_up("follow").await?;
+        let explained = berlin.expect_exit(0, "policy explain example.test/base:v1 --namespace shop").await?;
+        let pinned = explained.lines().find(|line| line.starts_with("digest")).context("a digest")?;
+        ensure!(pinned.contains(&old.digest.hex()), "{explained}");
         done([paris, berlin])
     })
     .await;

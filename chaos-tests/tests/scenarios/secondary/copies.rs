@@ -168,3 +168,39 @@ async fn an_idle_pass_sends_three_requests_and_commits_at_most_five_entries() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn images_that_both_sites_have_get_the_primarys_push_order_and_its_foreign_layers() {
+    scenario("secondary-seeded", LIMIT, async {
+        let (_network, [paris, berlin]) = Network::with_sites([1, 1], "").await?;
+        let images = [("v9", paris.push("app", "v9").await?), ("v10", paris.push("app", "v10").await?)];
+        for (tag, image) in images.iter().rev() {
+            ensure!(image.push(&berlin.nodes[0], "app", tag).await?.status == 201);
+        }
+        let Image { blobs, manifest, .. } = Image::random(&[100]);
+        let manifest = String::from_utf8(manifest.into())?.replace("layer.v1", "layer.nondistributable.v1");
+        let upload =
+            async |(digest, content): &(_, _)| paris.nodes[0].push_blob("app", *content, digest).await;
+        upload(&blobs[0]).await?;
+        ensure!(
+            paris.nodes[0].put_manifest("app", "windows", MANIFEST, manifest.into()).await?.status == 201
+        );
+        berlin.set_secondary("follow", "max_lag: 2s").await?;
+        berlin.approve(0, "follow --force").await?;
+        berlin.catch_up("follow").await?;
+
+        paris.link.inject(Fault::Status(404), &blobs[1].0.to_string(), usize::MAX);
+        upload(&blobs[1]).await?;
+        berlin
+            .until_status("follow", |rule| rule["failures"].to_string().contains("lists the layer"))
+            .await?;
+        berlin.expect_output(1, "replication verify follow", &blobs[1].0.to_string()).await?;
+        paris.link.heal();
+        berlin.catch_up("follow").await?;
+        chaos_tests::audit::blob(&berlin.nodes[0], "app", &blobs[1].0).await?;
+        let path = "replication/inventory/repository?repo=app";
+        ensure!(berlin.get(path).await?["items"] == paris.get(path).await?["items"]);
+        done([paris, berlin])
+    })
+    .await;
+}

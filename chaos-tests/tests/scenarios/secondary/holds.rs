@@ -50,12 +50,13 @@ async fn approve_lists_every_push_that_was_acknowledged_while_the_rule_was_set()
         };
         let (pushed, said) = tokio::try_join!(try_join_all((0..6).map(pusher)), operator)?;
         ensure!(said.contains("makes this site read-only"), "{said}");
+        let accounts = ["robot+own", "robot+replica", "the access policy"];
         let expected: BTreeSet<String> =
-            pushed.into_iter().flatten().chain(["robot+own".to_owned()]).collect();
+            pushed.into_iter().flatten().chain(accounts.map(str::to_owned)).collect();
         ensure!(berlin.approve(1, "follow").await? == expected);
         ensure!(
             berlin.status("follow").await?["phase"] == "held"
-                && berlin.inventory().await?.len() + 1 == expected.len()
+                && berlin.inventory().await?.len() + accounts.len() == expected.len()
         );
         ensure!(
             berlin.status("follow").await?["lag_ms"].as_u64() > Some(1 << 40),
@@ -99,8 +100,19 @@ async fn a_rolled_back_or_restored_primary_holds_the_rule() {
             Ok(())
         };
 
+        // The primary overtakes its earlier log index before the secondary reaches it.
+        let index = async |site: &Site| {
+            site.get("replication/inventory").await?["index"].as_u64().context("an index")
+        };
+        paris.link.cut();
+        let earlier = index(&paris).await?;
         paris.cluster.nodes[0].restore_volume()?;
         paris.cluster.start_all().await?;
+        for number in 0..40 {
+            paris.push("other", &format!("v{number}")).await?;
+        }
+        ensure!(index(&paris).await? > earlier);
+        paris.link.heal();
         is_held("later:v0").await?;
         berlin.approve(0, "follow --force").await?;
         berlin.catch_up("follow").await?;
@@ -113,6 +125,12 @@ async fn a_rolled_back_or_restored_primary_holds_the_rule() {
         berlin.expect_output(0, "replication promote follow", "This site is promoted").await?;
         berlin.push("app", "after").await?;
         ensure!(berlin.inventory().await?.contains_key("app:in-snapshot"));
+        let rules =
+            format!("rules:{}\n  rescue: {{ mode: copy, from: paris }}", berlin.rule_line("follow", ""));
+        berlin.set_policy(0, "replication", &rules).await?;
+        berlin
+            .until_status("rescue", |rule| rule["problem"].to_string().contains("rolled back after"))
+            .await?;
         restored.done()?;
         done([paris, berlin])
     })
@@ -167,7 +185,10 @@ async fn a_repository_with_several_pages_is_compared_whole() {
             }
         }
         sites[1].set_secondary("follow", "").await?;
-        ensure!(sites[1].approve(1, "follow").await? == ["app:v4999", "app:v5000"].map(str::to_owned).into());
+        ensure!(
+            sites[1].approve(1, "follow").await?
+                == ["robot+replica", "the access policy", "app:v4999", "app:v5000"].map(str::to_owned).into()
+        );
         ensure!(sites[0].link.take_requests().iter().any(|line| line.ends_with("after=v5001")));
         done(sites)
     })

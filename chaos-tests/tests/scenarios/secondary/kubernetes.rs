@@ -32,10 +32,10 @@ async fn start(api: &FakeApi) -> Result<(Network, [Site; 2])> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_the_chart_declares_is_the_sites_own_but_a_disabled_account_is_disabled_at_both() {
+async fn what_the_chart_declares_is_the_sites_own_and_only_a_disabled_secret_stops_working() {
     scenario("secondary-declared", LIMIT, async {
         let api = FakeApi::start().await;
-        let (_network, [paris, berlin]) = start(&api).await?;
+        let (network, [paris, berlin]) = start(&api).await?;
         paris.push("app", "v1").await?;
         paris.expect_exit(0, "robot create ci --expires 1d").await?;
         berlin.follow("").await?;
@@ -58,6 +58,16 @@ async fn what_the_chart_declares_is_the_sites_own_but_a_disabled_account_is_disa
         berlin.expect_exit(0, "replication verify follow").await?;
 
         paris.expect_exit(0, "robot disable ci").await?;
+        ensure!(berlin.catch_up("follow").await?["warnings"].to_string().contains("has another secret here"));
+        ensure!(ci.manifest("app", "v1").await?.ok() && !berlin.warnings("replication_differs").await?.is_empty());
+
+        // The primary now has the same secret.
+        let file = network.dir.path().join("ci.yaml");
+        std::fs::write(file.with_extension("secret"), secret("ci"))?;
+        std::fs::write(&file, "version: 1\nsource: ci\nrobots: [{ name: ci, expires: never, secretFile: ci.secret }]")?;
+        for command in ["robot delete ci", &format!("apply {}", file.display()), "robot disable ci"] {
+            paris.expect_exit(0, command).await?;
+        }
         berlin.catch_up("follow").await?;
         ensure!(ci.manifest("app", "v1").await?.status == 401);
         berlin.expect_exit(0, "replication promote follow").await?;

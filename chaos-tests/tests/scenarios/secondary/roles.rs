@@ -48,6 +48,14 @@ async fn a_switchover_needs_a_read_only_primary_and_takes_its_last_changes() {
         paris.catch_up("back").await?;
         paris.equals(&berlin).await?;
 
+        let rules = format!("rules:{}", berlin.rule_line("follow", ""));
+        ensure!(
+            berlin.set_policy(0, "replication", &rules).await?.contains("does not make this site read-only")
+        );
+        let migration = "\n  move: { mode: migrate, from: paris, repos: [old/**] }";
+        let rules = format!("rules:{}{migration}", berlin.rule_line("next", ""));
+        ensure!(berlin.set_policy(1, "replication", &rules).await?.contains("a secondary relays nothing"));
+
         // Rolling the policy back must not make the new primary read-only.
         berlin.set_policy(0, "replication", "").await?;
         let again =
@@ -70,8 +78,10 @@ async fn after_a_disaster_both_sites_keep_their_pushes_and_the_promoted_site_its
         // In the second round, the promoted site has most images from its time as the primary, and not as copies.
         for (round, rules) in [("follow", "rejoin"), ("second", "third")].into_iter().enumerate() {
             let ([a, b], repo) = (&sites, format!("app{round}"));
+            a.expect_exit(0, &format!("robot create leaked{round} --expires 1d")).await?;
             b.catch_up(rules.0).await?;
             a.link.cut();
+            a.expect_exit(0, &format!("robot delete leaked{round}")).await?;
             b.expect_output(0, &format!("replication promote {}", rules.0), "repeat those revocations")
                 .await?;
             let (late, moved, overruled) = (
@@ -82,18 +92,25 @@ async fn after_a_disaster_both_sites_keep_their_pushes_and_the_promoted_site_its
             let untagged = chaos_tests::image::Image::random(&[100]);
             untagged.push(&a.nodes[0], &repo, &untagged.digest.to_string()).await?;
             let (new, both) = (b.push(&repo, "moved-at-b").await?, b.push(&repo, "moved-at-both").await?);
-            b.expect_exit(0, &format!("delete {repo}:deleted")).await?;
+            let again = a.push(&repo, "pushed-at-both").await?;
+            ensure!(again.push(&b.nodes[0], &repo, "pushed-at-both").await?.status == 201);
+            for name in [":deleted", &format!("@{}", again.digest)] {
+                b.expect_exit(0, &format!("delete {repo}{name}")).await?;
+            }
             a.link.heal();
 
             let losses = rejoin(a, b, rules).await?;
-            let names = [":deleted", ":moved-at-b", ":moved-at-both", &format!("@{}", untagged.digest)];
-            ensure!(losses == BTreeSet::from(names.map(|name| format!("{repo}{name}"))), "{losses:?}");
+            let tags_lost = ["deleted", "moved-at-a", "moved-at-b", "moved-at-both", "pushed-at-both"];
+            let expected = (tags_lost.iter().map(|tag| format!("{repo}:{tag}")))
+                .chain([&untagged, &again].map(|image| format!("{repo}@{}", image.digest)))
+                .chain([format!("robot+leaked{round}")]);
+            ensure!(losses == expected.collect(), "{losses:?}");
             a.catch_up(rules.1).await?;
             a.equals(b).await?;
             let overruled_name = overruled.digest.to_string();
             for (tag, image) in [
                 ("late", &late),
-                ("moved-at-a", &moved),
+                (&moved.digest.to_string(), &moved),
                 ("moved-at-b", &new),
                 ("moved-at-both", &both),
                 (&overruled_name, &overruled),

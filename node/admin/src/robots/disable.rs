@@ -8,17 +8,14 @@ use trow_api_oci::auth::robot::DisabledSecret;
 use trow_api_oci::records::{self, Record as _, Update};
 use trow_api_policy::access::ROBOT_PREFIX;
 use trow_api_policy::access::teams::is_scoped_name;
-use trow_api_policy::declaration::ObjectName;
 use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::{RobotRow, StateError, View};
 use trow_raft_types::{Command, Outcome, Rejection, Robot, RobotSecret};
 
 use super::{ExistingName, scoped, unknown};
-use crate::apply::owner::Owner;
 use crate::error::AdminError;
 use crate::metadata::{Committed, READ_BEFORE_WRITE_TIMEOUT, accepted, propagate_access};
 use crate::request::{Request, parsed};
-use crate::secondary::check_primary;
 
 /// How often an account is read again because someone else has changed it.
 const ATTEMPTS_MAX: usize = 8;
@@ -29,15 +26,8 @@ pub(super) async fn disable(r: Request<DisableRobot>) -> Result<Committed<RobotD
         true => scoped::disable(&r.auth, &r.permissions, &name)
             .await
             .map(|(key, index)| (key, (index, Vec::new())))?,
-        false => {
-            // A secondary has its own copy of an account that its chart declares.
-            if !Owner::of(&r.metadata.local(), &ObjectName::Robot(name.clone()))?
-                .is_some_and(|owner| owner.is_locked)
-            {
-                check_primary(&r.metadata.local())?;
-            }
-            disable_unscoped(&r.metadata, r.actor(), &name).await.map(|done| (name, done))?
-        }
+        // A secondary allows this, because it merges the disabled secrets of both sites.
+        false => disable_unscoped(&r.metadata, r.actor(), &name).await.map(|done| (name, done))?,
     };
     let shared = others
         .iter()
@@ -55,7 +45,7 @@ pub(super) async fn disable(r: Request<DisableRobot>) -> Result<Committed<RobotD
 }
 
 /// Returns the log index of the change, and the other accounts that had one of the secrets.
-pub(crate) async fn disable_unscoped(
+async fn disable_unscoped(
     metadata: &Metadata,
     actor: &str,
     name: &str,

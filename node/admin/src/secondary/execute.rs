@@ -40,10 +40,6 @@ enum Phase {
 impl Site {
     pub(super) async fn execute(&self, primary: &Primary, plan: Plan) -> Result<(), CopyError> {
         let (actor, mut failures) = (&primary.actor(), Vec::new());
-        // This precedes the record of the disabled secret, whose absence makes the next pass repeat it.
-        for name in &plan.disabled {
-            disable::disable_unscoped(self.metadata(), actor, name).await.map_err(local)?;
-        }
         let mut is_access_outdated = false;
         for (phase, mut changes) in phases(plan.changes) {
             // The outdated policy could grant a new account anything.
@@ -115,7 +111,10 @@ impl Site {
             }
             (Kind::Robot, None) => Command::RemoveRobot { name },
             (Kind::Robot, Some(value)) => {
-                Command::PutRobot { name, base, robot: Robot::from_bytes(&value).ok_or_else(invalid)? }
+                // It may have been disabled here since the comparison.
+                let mut robot = Robot::from_bytes(&value).ok_or_else(invalid)?;
+                disable::keep_disabled(&self.metadata().local(), &mut robot)?;
+                Command::PutRobot { name, base, robot }
             }
             (Kind::Record(kind), value) => {
                 Command::ChangeRecords { changes: vec![kind.change(&name, base, value)], audit }
@@ -202,6 +201,7 @@ impl Change {
             _ if self.key.is(RecordName::SsoUser) => {
                 let [old, new] = self.parsed::<SsoUser>();
                 let (old, mut new) = (old?, new?);
+                new.blocked |= old.blocked;
                 for (claim, values) in &mut new.claims {
                     values.retain(|value| old.claims.get(claim).is_some_and(|old| old.contains(value)));
                 }

@@ -7,9 +7,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::de::DeserializeOwned;
 use trow_api_admin::audit::record::kind;
 use trow_api_admin::endpoints::secondary::{GetSharedValue, ListShared};
-use trow_api_oci::auth::robot::DisabledSecret;
 use trow_api_oci::auth::sso_user::SsoUser;
-use trow_api_oci::records::Record as _;
 use trow_api_oci::trust_roots::StoredRoot;
 use trow_api_policy::access::ROBOT_PREFIX;
 use trow_api_policy::declaration::{PolicyName, normalized};
@@ -32,8 +30,6 @@ const RELISTS_MAX: usize = 2;
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) changes: Vec<Change>,
-    /// The accounts that this site's chart declares, and that the primary has disabled since the last pass.
-    pub(super) disabled: Vec<String>,
     /// The kinds that only the primary's version knows.
     pub(super) unknown: BTreeSet<String>,
     notes: Vec<String>,
@@ -130,10 +126,18 @@ fn compare(view: &View, values: BTreeMap<Key, Option<Bytes>>, has_object: bool) 
         let theirs =
             change.new.as_deref().filter(|_| matches!(key.typed(), Kind::Robot)).and_then(Robot::from_bytes);
         if is_own {
-            if let Some(robot) = theirs.filter(|robot| robot.secret.is_disabled())
-                && DisabledSecret::get(view, &hex::encode(robot.secret.hash))?.is_none()
+            // This site's secret may be the replacement of the disabled one, so only an administrator can decide.
+            if let [Some(own), Some(theirs)] = change.robots()
+                && theirs.secret.is_disabled()
+                && !own.secret.is_disabled()
+                && own.secret.hash != theirs.secret.hash
             {
-                plan.disabled.push(key.name().to_owned());
+                plan.notes.push(format!(
+                    "{ROBOT_PREFIX}{0} is disabled at the primary, but has another secret here: to stop that too, run \
+                     `trow robot disable {0}` here",
+                    key.name()
+                ));
+                continue;
             }
             let name = change.description().filter(|_| !change.has_same_effect()).map(|it| it.name);
             plan.notes.extend(
@@ -141,8 +145,15 @@ fn compare(view: &View, values: BTreeMap<Key, Option<Bytes>>, has_object: bool) 
             );
             continue;
         }
-        if let Some(mut robot) = theirs {
+        if let Some(theirs) = theirs {
+            let mut robot = theirs.clone();
             keep_disabled(view, &mut robot)?;
+            if robot != theirs {
+                let name = key.name();
+                plan.notes.push(format!(
+                    "{ROBOT_PREFIX}{name} is disabled here, but works at the primary: disable it there too"
+                ));
+            }
             change.new = Some(robot.to_bytes().into());
         }
         match (change.key.typed(), &change.old, &change.new) {

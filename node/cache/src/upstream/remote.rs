@@ -183,19 +183,21 @@ impl Remote {
         Ok(lists::lacks_referrers_api(&*self.registries.registry(&name)?, &name, subject).await)
     }
 
-    /// Reads from the admin API of a remote that is a Trow cluster. `uri` is an absolute path with an encoded query.
-    pub async fn read_admin_api(&self, uri: &str) -> Result<Option<Bytes>, UpstreamError> {
+    /// Calls the admin API of a remote that is a Trow cluster. `uri` is an absolute path with an encoded query.
+    pub async fn call_admin_api(&self, method: Method, uri: &str) -> Result<Option<Bytes>, UpstreamError> {
         let (name, (path, query)) = (
             self.name_of(&"catalog".parse().expect("a valid name"))?,
             uri.split_once('?').unwrap_or((uri, "")),
         );
+        // Some proxies reject a POST without a length.
+        let length = (method != Method::GET).then_some((http::header::CONTENT_LENGTH, 0.into()));
         let request = RegistryRequest {
-            method: Method::GET,
+            method,
             kind: RequestKind::Inventory,
             name: &name,
             path: path.to_owned(),
             query: query.to_owned(),
-            headers: HeaderMap::new(),
+            headers: HeaderMap::from_iter(length),
             push: None,
         };
         let registry = self.registries.registry(&name)?;

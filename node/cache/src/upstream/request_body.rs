@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{StreamExt as _, stream};
+use futures::StreamExt as _;
 use tokio::sync::watch;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
@@ -13,7 +13,7 @@ use trow_api_oci::ByteStream;
 /// How long a registry may take to store a blob that it has received. It may have to copy it within an object store.
 const STORE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Opens a blob from its start.
+/// Opens a blob from its start. Its chunks must be small, or a slow upload looks idle.
 pub type OpenBlob = Arc<dyn Fn() -> ByteStream + Send + Sync>;
 
 #[derive(Clone)]
@@ -38,14 +38,7 @@ impl RequestBody {
             RequestBody::Bytes(bytes) => bytes.clone().into(),
             RequestBody::Blob { open, size } => {
                 let (activity, mut left) = (activity.0.clone(), *size);
-                // Large chunks would make a slow connection look idle.
-                let chunks = open().flat_map(|chunk| {
-                    stream::iter(match chunk {
-                        Ok(chunk) => chunk.chunks(64 << 10).map(|piece| Ok(chunk.slice_ref(piece))).collect(),
-                        Err(error) => vec![Err(error)],
-                    })
-                });
-                reqwest::Body::wrap_stream(chunks.inspect(move |chunk| {
+                reqwest::Body::wrap_stream(open().inspect(move |chunk| {
                     left = left.saturating_sub(chunk.as_ref().map_or(0, |chunk| chunk.len() as u64));
                     activity.send_replace(left == 0);
                 }))

@@ -23,13 +23,16 @@ pub(super) fn approve(rule: &RuleStatus, force: bool, common: &Common) -> Result
     let Losses { id, losses } = common.call(ListLosses { rule: name.clone() })?;
     let list: String =
         losses.iter().map(|Loss { name, effect }| format!("  {}: {effect}\n", printable(name))).collect();
-    let list =
-        format!("This site has {} that {remote} lacks:\n{list}", pluralize(losses.len() as u64, "item"));
+    let list = format!(
+        "Following {remote} deletes or changes {} here:\n{list}",
+        pluralize(losses.len() as u64, "item")
+    );
     let report =
         |is_approved| json!({ "rule": name, "image": null, "approved": is_approved, "losses": losses });
     if !losses.is_empty() && !force {
         let why = format!(
-            "the rule {name} stays held. To keep these, copy them to {remote} first. To give them up, add --force"
+            "the rule {name} stays held. Make the changes that you want to keep at {remote}, such as pushes and \
+             revocations. To give up the rest, add --force"
         );
         return Err(Failure::Failed(why).after(common.print(&report(false), |_| list.trim_end().to_owned())));
     }

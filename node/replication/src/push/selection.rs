@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use trow_api_policy::replication::Rule;
 use trow_api_spec::image::attachment::{Subject, cosign_tags};
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{Digest, Reference, RepoKind, RepoName};
+use trow_raft_types::{Digest, Reference, RepoKind, RepoName, Tag};
 
 /// Returns the repositories that the rule selects.
 pub(super) fn repositories(view: &View, rule: &Rule) -> Result<Vec<RepoName>, StateError> {
@@ -14,17 +14,31 @@ pub(super) fn repositories(view: &View, rule: &Rule) -> Result<Vec<RepoName>, St
     Ok(names)
 }
 
-/// Returns the selected tags of a repository and the attachments of their images, each with its digest.
-pub(super) fn references(
-    view: &View,
-    rule: &Rule,
-    repo: &RepoName,
-) -> Result<BTreeMap<Reference, Digest>, StateError> {
-    let mut found = BTreeMap::new();
+/// The attachment tags of a repository that have a prefix or an unusual suffix, by their subject.
+pub(super) type UnusualTags = BTreeMap<Subject, Vec<Tag>>;
+
+/// What a rule pushes from one repository.
+#[derive(Default)]
+pub(super) struct Selection {
+    /// The selected tags and the attachments of their images, each with its digest.
+    pub(super) references: BTreeMap<Reference, Digest>,
+    pub(super) unusual_tags: UnusualTags,
+}
+
+pub(super) fn of(view: &View, rule: &Rule, repo: &RepoName) -> Result<Selection, StateError> {
     if !rule.selects(repo.as_str()) {
-        return Ok(found);
+        return Ok(Selection::default());
     }
-    for tag in rule.select_tags(view.tags(repo, None, usize::MAX)?).0 {
+    let (tags, mut found, mut unusual_tags) =
+        (view.tags(repo, None, usize::MAX)?, BTreeMap::new(), UnusualTags::new());
+    for tag in &tags {
+        let Some(subject) = Subject::from_tag_name(tag) else { continue };
+        let is_usual = subject.digest().is_some_and(|digest| cosign_tags(&digest).any(|usual| usual == *tag));
+        if !is_usual && subject.to_string() != tag.as_str() {
+            unusual_tags.entry(subject).or_default().push(tag.clone());
+        }
+    }
+    for tag in rule.select_tags(tags).0 {
         let Some(row) = view.tag(repo, &tag)? else { continue };
         // The remote's index of referrers may have entries of its own, so it is extended and never replaced.
         if Subject::of_tag(&tag, &row.digest).is_none_or(|subject| subject.to_string() != tag.as_str()) {
@@ -32,14 +46,15 @@ pub(super) fn references(
         }
     }
     let images: Vec<Digest> = found.values().copied().collect();
-    found.extend(attachments(view, repo, images)?);
-    Ok(found)
+    found.extend(attachments(view, repo, &unusual_tags, images)?);
+    Ok(Selection { references: found, unusual_tags })
 }
 
-/// Returns the referrers and cosign tags of these images, of their children, and of those attachments in turn.
+/// Returns the referrers and attachment tags of these images, of their children, and of those attachments in turn.
 pub(super) fn attachments(
     view: &View,
     repo: &RepoName,
+    unusual_tags: &UnusualTags,
     mut unvisited: Vec<Digest>,
 ) -> Result<BTreeMap<Reference, Digest>, StateError> {
     let (mut found, mut visited) = (BTreeMap::new(), BTreeSet::new());
@@ -54,8 +69,9 @@ pub(super) fn attachments(
             unvisited.push(referrer);
             Ok(true)
         })?;
-        for tag in cosign_tags(&digest) {
-            let Some(row) = view.tag(repo, &tag)? else { continue };
+        let unusual = unusual_tags.get(&Subject::of(&digest)).into_iter().flatten().cloned();
+        for tag in cosign_tags(&digest).chain(unusual) {
+            let Some(row) = view.tag(repo, &tag)?.filter(|row| row.digest != digest) else { continue };
             found.insert(Reference::Tag(tag), row.digest);
             unvisited.push(row.digest);
         }

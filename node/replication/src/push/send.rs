@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -18,10 +19,14 @@ use trow_cache::upstream::remote::Remote;
 use trow_raft_consensus::blocking;
 use trow_raft_types::{Digest, Reference};
 
+use super::signatures::{self, Overlap};
 use super::{Outcome, Pusher, selection};
 use crate::context::DOWNLOADS;
 use crate::error::CopyError;
 use crate::repository::{DEPTH_MAX, Repo, twice};
+
+/// The number of bytes that are sent at a time. More would make a slow upload look idle.
+const PIECE: usize = 16 << 10;
 
 impl Pusher {
     /// Handles a queued reference, and removes its row.
@@ -36,10 +41,7 @@ impl Pusher {
         };
         let item = repo.item(reference.clone());
         if matches!(reference, Reference::Tag(_)) && !self.is_confirmed(&item, &digest) {
-            match repo.remote()?.has_manifest(&repo.source, reference, &digest).await? {
-                true => drop(self.confirmed.lock().insert(item, (digest, Instant::now()))),
-                false => self.image(repo, reference, digest).await?,
-            }
+            self.image(repo, reference, digest).await?;
         }
         self.confirm(repo, reference, digest, Some(revision)).await
     }
@@ -47,13 +49,18 @@ impl Pusher {
     /// Pushes the image of a tag with its attachments, but not the tag.
     async fn image(&self, repo: &Repo, tag: &Reference, digest: Digest) -> Result<(), CopyError> {
         self.manifest(repo, digest, 0).await?;
-        let reader = repo.clone();
+        let (reader, unusual) =
+            (repo.clone(), self.unusual_tags.lock().get(&repo.local).cloned().unwrap_or_default());
         let attachments =
-            blocking(move || selection::attachments(&reader.view(), &reader.local, vec![digest])).await?;
+            blocking(move || selection::attachments(&reader.view(), &reader.local, &unusual, vec![digest]))
+                .await?;
         for (attachment, target) in attachments.into_iter().filter(|(attachment, _)| attachment != tag) {
             match self.confirm(repo, &attachment, target, None).await {
                 // Waiting cannot fix these. The attachment has its own row, and fails there.
-                Err(CopyError::Remote(UpstreamError::Bad(_) | UpstreamError::Denied(_))) => {}
+                Err(
+                    CopyError::Remote(UpstreamError::Bad(_) | UpstreamError::Denied(_))
+                    | CopyError::Rejected(_),
+                ) => {}
                 other => other?,
             }
         }
@@ -92,13 +99,41 @@ impl Pusher {
 
     /// Returns whether the tag had to be set.
     async fn tag(&self, repo: &Repo, tag: &Reference, digest: Digest) -> Result<bool, CopyError> {
+        self.manifest(repo, digest, 0).await?;
         if repo.remote()?.has_manifest(&repo.source, tag, &digest).await? {
             return Ok(false);
         }
-        self.manifest(repo, digest, 0).await?;
+        match signatures::compare(repo, tag, &digest).await? {
+            Overlap::Replaceable if self.is_moved_there(repo, tag).await? => {
+                return Err(CopyError::Rejected(format!(
+                    "the tag has moved at the remote since it was pushed: to overwrite it, run `trow replication run {}`",
+                    self.rule.rule.name
+                )));
+            }
+            Overlap::Replaceable => {}
+            Overlap::Contained => return Ok(false),
+            Overlap::Diverged => {
+                return Err(CopyError::Rejected(
+                    "the remote has other signatures under this tag, which a push would remove: sign the image there \
+                     too, or delete that tag there"
+                        .to_owned(),
+                ));
+            }
+        }
         let manifest = repo.local_manifest(&digest)?.ok_or(CopyError::Stale)?.manifest;
         repo.remote()?.push_manifest(&repo.source, tag, &manifest.media_type, manifest.bytes).await?;
         Ok(true)
+    }
+
+    /// Returns whether someone else, such as a promoted site, has set a tag that differs at the remote.
+    async fn is_moved_there(&self, repo: &Repo, reference: &Reference) -> Result<bool, CopyError> {
+        let (Reference::Tag(tag), pushed_at) = (reference, self.rule.row()?.last_complete_pass()) else {
+            return Ok(false);
+        };
+        let was_pushed = repo.view().tag(&repo.local, tag)?.is_some_and(|row| row.at < pushed_at);
+        Ok(was_pushed
+            && self.requested_at.load(Ordering::Relaxed) <= pushed_at
+            && repo.remote()?.resolve(&repo.source, reference).await?.is_some())
     }
 
     async fn referrer(&self, repo: &Repo, digest: Digest) -> Result<(), CopyError> {
@@ -117,7 +152,7 @@ impl Pusher {
         add_to_referrers_tag(repo, &subject, &digest, &descriptor).await
     }
 
-    /// Pushes a manifest by digest with its blobs and children, unless the remote has it. Returns whether the remote has
+    /// Pushes a manifest by digest with its blobs and children, as far as the remote lacks them. Returns whether the remote has
     /// just added it to the referrers of a subject.
     fn manifest<'a>(
         &'a self,
@@ -127,7 +162,10 @@ impl Pusher {
     ) -> BoxFuture<'a, Result<bool, CopyError>> {
         async move {
             let (remote, reference) = (repo.remote()?, Reference::Digest(digest));
-            if remote.has_manifest(&repo.source, &reference, &digest).await? {
+            // The remote's clean-up may have deleted a part of a manifest that it still serves.
+            let (is_there, item) =
+                (remote.has_manifest(&repo.source, &reference, &digest).await?, repo.item(reference.clone()));
+            if is_there && self.whole.lock().contains(&item) {
                 return Ok(false);
             }
             if depth > DEPTH_MAX {
@@ -148,15 +186,15 @@ impl Pusher {
             }
             // A purge or a deletion may have overtaken a long upload.
             repo.view().manifest(&repo.local, &digest)?.ok_or(CopyError::Stale)?;
-            let is_listed =
-                remote.push_manifest(&repo.source, &reference, &manifest.media_type, manifest.bytes).await?;
-            self.settle(
-                &repo.local,
-                reference,
-                Outcome { digest: Some(digest), is_pushed: true, bytes },
-                None,
-            )
-            .await?;
+            let is_listed = !is_there
+                && remote
+                    .push_manifest(&repo.source, &reference, &manifest.media_type, manifest.bytes)
+                    .await?;
+            self.whole.lock().insert(item);
+            if !is_there || bytes > 0 {
+                let outcome = Outcome { digest: Some(digest), is_pushed: !is_there, bytes };
+                self.settle(&repo.local, reference, outcome, None).await?;
+            }
             Ok(is_listed)
         }
         .boxed()
@@ -180,6 +218,8 @@ async fn upload(repo: &Repo, digest: Digest, is_required: bool) -> Result<u64, C
     };
     // Images share layers.
     let _lock = lock(repo, &format!("blob {digest}")).await;
+    // The time for which an upload waits for its share of the bandwidth counts toward its timeout.
+    let _permit = repo.rule.downloads.acquire().await;
     let (reader, failure) = (repo.clone(), Arc::new(OnceLock::new()));
     let read_failure = failure.clone();
     let open = move || read(reader.clone(), digest, size, read_failure.clone());
@@ -197,7 +237,10 @@ fn read(repo: Repo, digest: Digest, size: u64, failure: Arc<OnceLock<String>>) -
     let chunks =
         stream::once(async move { cx.blobs.open(&digest, size, 0..size).await.map_err(io::Error::other) })
             .try_flatten();
-    let limited = chunks.and_then(move |chunk: Bytes| {
+    let pieces = chunks.map_ok(|chunk: Bytes| {
+        stream::iter(Vec::from_iter(chunk.chunks(PIECE).map(|piece| io::Result::Ok(chunk.slice_ref(piece)))))
+    });
+    let limited = pieces.try_flatten().and_then(move |chunk: Bytes| {
         let rule = repo.rule.clone();
         async move {
             if let Ok(remote) = rule.remote() {
@@ -242,6 +285,9 @@ async fn add_to_referrers_tag(
     // A new index would hide the remote's own referrers, so one 404 is not enough.
     let mut index = match twice(|| async { Ok(remote.manifest(&repo.source, &tag).await?) }).await? {
         Some(index) => serde_json::from_slice(&index.bytes).map_err(|_| invalid())?,
+        None if remote.manifest(&repo.source, &Reference::Digest(*subject)).await?.is_none() => {
+            return Err(CopyError::Broken(format!("the remote does not serve the subject {subject}")));
+        }
         None => json!({ "schemaVersion": 2, "mediaType": INDEX, "manifests": [] }),
     };
     let entries = index.get_mut("manifests").and_then(Value::as_array_mut).ok_or_else(invalid)?;

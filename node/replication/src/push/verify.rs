@@ -11,6 +11,7 @@ use trow_raft_consensus::blocking;
 use trow_raft_state::StateError;
 use trow_raft_types::{Digest, Reference};
 
+use super::signatures::{self, Overlap};
 use super::{Pusher, selection, send};
 use crate::error::CopyError;
 use crate::repository::Repo;
@@ -34,8 +35,9 @@ async fn check_all(verification: &Verification) -> Result<(), CopyError> {
             }
         };
         let (reader, found) = (repo.clone(), Mutex::default());
-        let selected =
-            blocking(move || selection::references(&reader.view(), &reader.rule.rule, &reader.local)).await?;
+        let selected = blocking(move || selection::of(&reader.view(), &reader.rule.rule, &reader.local))
+            .await?
+            .references;
         is_empty &= selected.is_empty();
         let (repo, found) = (&repo, &found);
         let check = |(reference, digest): (Reference, Digest)| async move {
@@ -63,6 +65,9 @@ async fn check(
     found: &Mutex<HashSet<Digest>>,
 ) -> Result<Verdict, CopyError> {
     let (remote, reader, mut missing) = (repo.remote()?, repo.clone(), None);
+    if signatures::compare(repo, reference, &digest).await? == Overlap::Contained {
+        return Ok(Verdict(Same, String::new()));
+    }
     let parts = blocking(move || {
         Ok::<_, StateError>(Vec::from_iter(image::with_descendants(&reader.view(), &reader.local, [digest])?))
     })

@@ -12,7 +12,7 @@ use trow_raft_types::replication::{PrimaryPosition, RuleStep, SecondaryStep};
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::inventory::{Entry, Inventory};
-use super::{Primary, SharedState};
+use super::{Effect, Primary, SharedDifference, SharedState};
 use crate::error::{CopyError, RequestError};
 use crate::repository::Repo;
 use crate::rule::RuleHandle;
@@ -22,7 +22,7 @@ pub(super) const REPOSITORIES_AT_ONCE: usize = 8;
 
 /// The repositories of both sites.
 pub(super) struct Repositories {
-    /// Those with the same tags and manifests.
+    /// Those with the same inventory.
     pub(super) same: BTreeSet<RepoName>,
     pub(super) differing: BTreeSet<RepoName>,
 }
@@ -64,8 +64,18 @@ pub(crate) async fn losses(
 ) -> Result<(Losses, PrimaryPosition), RequestError> {
     let primary = Primary::observed(rule.clone());
     let mut losses = differences(rule, &primary, lost_images).await?;
-    let extras = shared.differences(&primary, &mut Vec::new()).await?.into_iter().filter(|it| it.is_extra);
-    losses.extend(extras.map(|it| Loss { name: it.name, effect: "deleted".to_owned() }));
+    // A site that was in use may have revoked what the primary still has.
+    let was_in_use = rule.cx.metadata.local().next_repo("", None)?.is_some();
+    for SharedDifference { name, effect } in shared.differences(&primary, &mut Vec::new()).await? {
+        let text = match effect {
+            Effect::Added => "added, even if it was deleted here",
+            Effect::Replaced => "replaced, even if it was restricted here",
+            Effect::Deleted => "deleted",
+        };
+        losses.extend(
+            (was_in_use || effect == Effect::Deleted).then(|| Loss { name, effect: text.to_owned() }),
+        );
+    }
     let known = primary.known();
     let Some(position) = known.position.filter(|_| known.role == Some(SiteRole::Primary)) else {
         return Err(RequestError::Conflict(format!(
@@ -103,7 +113,7 @@ pub(crate) async fn approval(
             "the primary has changed since the losses were listed: run the command again".to_owned(),
         )),
         Some(example) if discard.is_none() => Err(RequestError::Conflict(format!(
-            "this site would lose {}, such as {}: `trow replication approve {}` lists them",
+            "following the primary deletes or changes {}, such as {}: `trow replication approve {}` lists them",
             pluralize(losses.len() as u64, "item"),
             example.name,
             rule.rule.name
@@ -140,9 +150,7 @@ pub(crate) async fn check_switchover(
 
 fn missing_images(repo: &Repo, own: &Inventory, theirs: &Inventory) -> Result<Vec<String>, StateError> {
     let mut missing = Vec::new();
-    for (reference, entry) in
-        theirs.iter().filter(|(reference, entry)| own.digest(reference) != Some(entry.digest))
-    {
+    for (reference, entry) in theirs.iter().filter(|(reference, _)| !own.matches(theirs, reference)) {
         missing
             .extend((!repo.is_purged(&entry.digest, 0)?).then(|| repo.item(reference.clone()).to_string()));
     }

@@ -7,6 +7,8 @@ use std::collections::{BTreeSet, HashSet};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use tokio::time::sleep;
+use trow_raft_state::StateError;
 use trow_raft_types::replication::{CopyAction, RuleStep, Settlement};
 use trow_raft_types::{Digest, Reference};
 
@@ -16,6 +18,7 @@ use crate::blob;
 use crate::copy::{attachment_tags, copy_blobs};
 use crate::error::CopyError;
 use crate::repository::{DEPTH_MAX, Repo};
+use crate::worker::POLL_INTERVAL;
 
 struct Job<'a> {
     follower: &'a Follower,
@@ -102,7 +105,8 @@ impl Job<'_> {
             let (repo, reference) = (self.repo, Reference::Digest(digest));
             let is_here = |digest| repo.view().manifest(&repo.local, &digest).map(|row| row.is_some());
             let Some(entry) = inventory.get(&reference) else { return Ok(()) };
-            if (self.approved_at == 0 && is_here(digest)?) || repo.is_purged(&digest, self.approved_at)? {
+            let is_whole = is_here(digest)? && absent_layer(repo, inventory, &digest)?.is_none();
+            if (self.approved_at == 0 && is_whole) || repo.is_purged(&digest, self.approved_at)? {
                 return Ok(());
             }
             if depth > DEPTH_MAX {
@@ -115,7 +119,15 @@ impl Job<'_> {
             };
             let mut parsed = repo.source_manifest(&digest, None).await?.ok_or_else(unserved)?;
             let began = repo.view().applied()?;
-            let bytes = copy_blobs(repo, &parsed).await?;
+            let bytes = tokio::select! {
+                bytes = copy_blobs(repo, &parsed) => bytes?,
+                error = self.until_unwanted(digest) => return Err(error),
+            };
+            if let Some(layer) = absent_layer(repo, inventory, &digest)? {
+                return Err(CopyError::Broken(format!(
+                    "the primary lists the layer {layer}, but does not serve it"
+                )));
+            }
             if repo.is_purged(&digest, began)? {
                 blob::purge_again(repo, &parsed.manifest.blobs, began).await?;
                 return Err(CopyError::Stale);
@@ -138,6 +150,22 @@ impl Job<'_> {
             .await
         }
         .boxed()
+    }
+
+    /// Returns once a pass has found that the primary has deleted a manifest. It may have been purged there.
+    async fn until_unwanted(&self, digest: Digest) -> CopyError {
+        let is_wanted = || {
+            Ok(self.approved_at > 0
+                || self.revision(&Reference::Digest(digest))?.is_some()
+                || self.repo.view().manifest(&self.repo.local, &digest)?.is_some())
+        };
+        loop {
+            match is_wanted() {
+                Ok(true) => sleep(POLL_INTERVAL).await,
+                Ok(false) => return CopyError::Stale,
+                Err(error) => return error,
+            }
+        }
     }
 
     async fn settle(
@@ -163,4 +191,18 @@ impl Job<'_> {
         };
         repo.rule.commit(RuleStep::Settle(Box::new(settlement))).await
     }
+}
+
+/// Returns a foreign layer of a manifest that only the primary stores.
+pub(super) fn absent_layer(
+    repo: &Repo,
+    theirs: &Inventory,
+    manifest: &Digest,
+) -> Result<Option<Digest>, StateError> {
+    for layer in theirs.foreign_layers(manifest) {
+        if repo.local_blob(layer)?.is_none() {
+            return Ok(Some(*layer));
+        }
+    }
+    Ok(None)
 }

@@ -30,6 +30,8 @@ pub(super) struct Extras {
     pub(super) in_use: BTreeSet<Reference>,
     /// The images of tags that have not moved on yet, with their parts.
     pub(super) still_tagged: BTreeSet<Reference>,
+    /// Whether the repository had queued items, which may have moved those tags since.
+    had_queue: bool,
 }
 
 /// The order of deletions. An image is never unsigned, and undeleting it does not take its signatures for revoked.
@@ -44,6 +46,7 @@ pub(super) enum Order {
 impl Extras {
     pub(super) fn find(repo: Repo, theirs: &Inventory) -> Result<Extras, StateError> {
         let view = repo.view();
+        let had_queue = !view.queued_in(repo.rule.id, &repo.local, 1)?.is_empty();
         let own = Inventory::read(&view, &repo.local)?;
         let (mut in_use, mut still_tagged, mut attachments) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (reference, entry) in own.iter() {
@@ -100,7 +103,7 @@ impl Extras {
             };
             deletable.entry(order).or_default().push(reference.clone());
         }
-        Ok(Extras { repo, deletable, in_use, still_tagged })
+        Ok(Extras { repo, deletable, in_use, still_tagged, had_queue })
     }
 
     fn count(&self) -> usize {
@@ -131,7 +134,7 @@ impl Follower {
             all.clear();
         }
         let (before, mut deferred) = (self.progress.lock().deferred.clone(), HashMap::new());
-        for Extras { repo, deletable, still_tagged, .. } in all {
+        for Extras { repo, deletable, still_tagged, had_queue, .. } in all {
             let (now, since, reader) =
                 (repo.view().applied()?, before.get(&repo.local).copied(), repo.clone());
             // The images that replace the deleted ones must arrive first. Those of later passes need not.
@@ -141,10 +144,11 @@ impl Follower {
                 continue;
             }
             for references in deletable.into_values() {
+                self.progress.lock().has_acknowledged = false;
                 let deletions = stream::iter(references).map(|reference| delete(&repo, reference));
                 deletions.buffer_unordered(DELETIONS_AT_ONCE).try_collect::<()>().await?;
             }
-            if oldest.is_some() && !still_tagged.is_empty() {
+            if had_queue && !still_tagged.is_empty() {
                 deferred.insert(repo.local, now);
             }
         }

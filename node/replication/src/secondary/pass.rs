@@ -9,7 +9,7 @@ use trow_api_admin::types::secondary::SiteRole;
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_consensus::blocking;
 use trow_raft_state::StateError;
-use trow_raft_types::replication::{LocalState, QUEUE_BATCH, QueueCause, RuleStep, SecondaryStep, WorkItem};
+use trow_raft_types::replication::{QUEUE_BATCH, QueueCause, RuleStep, SecondaryStep, WorkItem};
 use trow_raft_types::{Reference, RepoName};
 
 use super::compare::{REPOSITORIES_AT_ONCE, Repositories};
@@ -50,7 +50,9 @@ impl Follower {
             Err(error @ (CopyError::Outage(..) | CopyError::Stale)) => return Err(error),
             result => result,
         };
+        self.progress.lock().has_acknowledged &= matches!(shared, Ok(false));
         let undeleted = self.compare_images(&mut notes).await;
+        self.acknowledge(&mut notes).await;
         let ages = self.merge_release_ages(&mut notes).await;
         self.primary.store_position().await?;
         notes.extend(self.primary.known().notes());
@@ -65,6 +67,19 @@ impl Follower {
         let through = rule.cx.metadata.local().applied()?;
         self.progress.lock().add(started_at, through);
         self.advance().await
+    }
+
+    /// A primary that cannot commit anything must not stall the rule.
+    async fn acknowledge(&self, notes: &mut Vec<String>) {
+        if self.progress.lock().has_acknowledged {
+            return;
+        }
+        match self.primary.acknowledge().await {
+            Ok(()) => self.progress.lock().has_acknowledged = true,
+            Err(why) => {
+                notes.push(format!("a rollback of the primary's last changes could go unnoticed: {why}"))
+            }
+        }
     }
 
     /// Queues the differences, and applies the deletions. Returns the reasons why some are not applied.
@@ -118,6 +133,7 @@ impl Follower {
         for items in remove.chunks(QUEUE_BATCH) {
             rule.commit(RuleStep::Secondary(SecondaryStep::Unqueue(items.to_vec()))).await?;
         }
+        self.progress.lock().has_acknowledged &= add.is_empty();
         rule.enqueue(&add, QueueCause::Pass).await?;
         if exists && !row.is_listed {
             rule.commit(RuleStep::Listed { repo: name.clone(), completes: 0 }).await?;
@@ -150,14 +166,14 @@ fn queue_changes(
     let queued: HashSet<Reference> =
         view.queued_in(repo.rule.id, &repo.local, usize::MAX)?.into_iter().collect();
     changes.remove.extend(queued.iter().filter(|one| !theirs.has(one)).map(|one| repo.item(one.clone())));
-    let mut tags = Vec::new();
+    let (own, mut tags) = (Inventory::read(&view, &repo.local)?, Vec::new());
     for (reference, entry) in theirs.iter() {
         let (digest, is_tag) = (Some(entry.digest), matches!(reference, Reference::Tag(_)));
         let is_needed = if queued.contains(reference) {
             // Queuing a tag again keeps a copy that is in progress from setting it to the earlier digest.
             is_tag && previous.and_then(|previous| previous.digest(reference)) != digest
-        } else if view.local_state(&record, &repo.local, reference)?
-            == (LocalState { target: digest, seen: digest })
+        } else if own.matches(theirs, reference)
+            && view.local_state(&record, &repo.local, reference)?.seen == digest
         {
             // Even an equal reference must be recorded. After a promotion, that tells which site has changed it.
             false

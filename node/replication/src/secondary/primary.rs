@@ -9,14 +9,15 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use trow_api_admin::client::IntoCall;
+use trow_api_admin::client::{Call, IntoCall};
 use trow_api_admin::endpoint::Json;
-use trow_api_admin::endpoints::secondary::{ListInventory, ListRepositoryInventory};
+use trow_api_admin::endpoints::secondary::{Acknowledge, ListInventory, ListRepositoryInventory};
 use trow_api_admin::types::secondary::{PrimaryPage, SiteRole};
 use trow_cache::upstream::UpstreamError;
 use trow_raft_state::View;
+use trow_raft_state::replication::RuleRow;
 use trow_raft_types::replication::{PrimaryPosition, RuleStep, SecondaryStep};
-use trow_raft_types::{Digest, RepoKind, RepoName};
+use trow_raft_types::{ClusterId, Digest, RepoKind, RepoName};
 
 use super::inventory::Inventory;
 use crate::error::CopyError;
@@ -118,18 +119,19 @@ impl Primary {
     {
         // Every JSON implementation preserves a number of this size.
         let (nonce, earlier) = (rand::random::<u32>().into(), self.known().position);
-        let uri = request(nonce).into_call().uri;
-        let page: PrimaryPage<T> = serde_json::from_slice(&self.read(&uri).await?)
+        let page: PrimaryPage<T> = serde_json::from_slice(&self.send(request(nonce).into_call()).await?)
             .map_err(|why| self.failure(format_args!("returned an invalid or truncated list: {why}")))?;
         if page.nonce != nonce {
             return Err(
                 self.failure("returned the response to another request: check the proxy in front of it")
             );
         }
-        if self.rule.cx.metadata.local().cluster()? == Some(page.cluster) {
+        let own = self.own_id()?;
+        if own == page.cluster {
             return Err(self.failure("its name leads to this cluster; set connect_to"));
         }
-        let position = PrimaryPosition { cluster: page.cluster, index: page.index };
+        let acknowledged = page.acknowledged.get(&own.to_string()).copied().unwrap_or(0);
+        let position = PrimaryPosition { cluster: page.cluster, index: page.index, acknowledged };
         if earlier.is_some_and(|earlier| !position.continues(earlier)) {
             if self.is_followed {
                 self.store_position().await?;
@@ -150,8 +152,18 @@ impl Primary {
         Ok(page)
     }
 
-    async fn read(&self, uri: &str) -> Result<bytes::Bytes, CopyError> {
-        match self.rule.remote()?.background.read_admin_api(uri).await {
+    fn own_id(&self) -> Result<ClusterId, CopyError> {
+        self.rule.cx.metadata.local().cluster()?.ok_or(CopyError::Stale)
+    }
+
+    /// Makes the primary record that this site has seen its current state.
+    pub(super) async fn acknowledge(&self) -> Result<(), CopyError> {
+        let secondary = self.own_id()?.to_string();
+        self.page(|nonce| Acknowledge { secondary, nonce }).await.map(drop)
+    }
+
+    async fn send<R>(&self, Call { method, uri, .. }: Call<R>) -> Result<bytes::Bytes, CopyError> {
+        match self.rule.remote()?.background.call_admin_api(method, &uri).await {
             Ok(Some(body)) => Ok(body),
             Ok(None) => Err(self.failure("returned 404 for its inventory: it must be a current version of Trow, and any proxy must forward /-/trow/")),
             Err(UpstreamError::Denied(why)) => Err(CopyError::Outage(
@@ -181,6 +193,16 @@ impl Primary {
             }
         }
         Err(self.failure(format_args!("repeats a page of a list, or has more than {PAGES_MAX} pages")))
+    }
+
+    /// Returns whether the remote still has everything that a finished rule has seen of it.
+    pub(super) async fn continues(&self, finished: &RuleRow) -> Result<bool, CopyError> {
+        self.page(|nonce| ListInventory { nonce, after: None }).await?;
+        // If this site was restored since, its acknowledgements are under its earlier ID.
+        let acknowledged =
+            if finished.cluster == self.own_id()?.0 { finished.primary_acknowledged } else { 0 };
+        let earlier = finished.primary().map(|earlier| PrimaryPosition { acknowledged, ..earlier });
+        Ok(self.known().position.zip(earlier).is_some_and(|(now, earlier)| now.continues(earlier)))
     }
 
     /// Returns the hash of each repository.

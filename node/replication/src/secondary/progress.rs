@@ -23,6 +23,8 @@ pub(super) struct Progress {
     pub(super) deferred: HashMap<RepoName, u64>,
     /// Whether this leader has started a pass.
     pub(super) has_started: bool,
+    /// Whether this site has acknowledged all changes that it has found.
+    pub(super) has_acknowledged: bool,
 }
 
 #[derive(Clone, Copy)]

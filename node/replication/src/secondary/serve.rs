@@ -9,7 +9,7 @@ use trow_raft_consensus::blocking;
 use trow_raft_state::View;
 use trow_raft_types::{Reference, Rejection, RepoKind, RepoName};
 
-use super::{inventory, release_ages};
+use super::{acknowledgements, inventory, release_ages};
 use crate::Replication;
 use crate::error::RequestError;
 use crate::requests::READ_TIMEOUT;
@@ -42,7 +42,16 @@ impl Replication {
                 Some(_) => SiteRole::Secondary,
             };
             let (items, next) = read(&view)?;
-            Ok(PrimaryPage { nonce, cluster, index: view.applied()?, role, is_migrating, items, next })
+            Ok(PrimaryPage {
+                nonce,
+                cluster,
+                index: view.applied()?,
+                acknowledged: acknowledgements::all(&view)?,
+                role,
+                is_migrating,
+                items,
+                next,
+            })
         })
         .await
     }
@@ -105,6 +114,6 @@ impl Replication {
     }
 }
 
-fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, RequestError> {
+pub(super) fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, RequestError> {
     text.parse().map_err(|why| RequestError::Invalid(format!("{text:?}: {why}")))
 }

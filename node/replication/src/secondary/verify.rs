@@ -10,7 +10,7 @@ use trow_raft_types::{Digest, RepoName};
 use super::compare::{REPOSITORIES_AT_ONCE, Repositories};
 use super::deletions::Extras;
 use super::inventory::Inventory;
-use super::{Primary, SharedState};
+use super::{Effect, Primary, SharedState};
 use crate::error::CopyError;
 use crate::repository::Repo;
 use crate::verify::{Verdict, Verification};
@@ -27,9 +27,9 @@ pub(crate) async fn run(verification: &Verification, shared: &dyn SharedState) {
 async fn compare(verification: &Verification, shared: &dyn SharedState) -> Result<(), CopyError> {
     let (primary, mut notes) = (&Primary::observed(verification.rule.clone()), Vec::new());
     for difference in shared.differences(primary, &mut notes).await? {
-        let verdict = match difference.is_extra {
-            true => verdict(Extra, "the primary does not have it"),
-            false => verdict(Missing, "the primary's version has not been copied"),
+        let verdict = match difference.effect {
+            Effect::Deleted => verdict(Extra, "the primary does not have it"),
+            Effect::Added | Effect::Replaced => verdict(Missing, "the primary's version has not been copied"),
         };
         verification.report(difference.name, verdict).await;
     }
@@ -68,8 +68,9 @@ async fn repository(
     .await?;
     let theirs = listed.as_ref().unwrap_or(&own);
     let digests: HashSet<Digest> = theirs.iter().map(|(_, entry)| entry.digest).collect();
-    let check =
-        |digest| async move { Ok::<_, CopyError>((digest, manifest(verification, repo, digest).await?)) };
+    let check = |digest| async move {
+        Ok::<_, CopyError>((digest, manifest(verification, repo, theirs, digest).await?))
+    };
     let manifests: HashMap<Digest, Verdict> =
         stream::iter(digests).map(check).buffer_unordered(MANIFESTS_AT_ONCE).try_collect().await?;
     for (reference, entry) in theirs.iter() {
@@ -98,14 +99,19 @@ async fn repository(
 }
 
 /// Checks that a manifest is here with its blobs.
-async fn manifest(verification: &Verification, repo: &Repo, digest: Digest) -> Result<Verdict, CopyError> {
+async fn manifest(
+    verification: &Verification,
+    repo: &Repo,
+    theirs: &Inventory,
+    digest: Digest,
+) -> Result<Verdict, CopyError> {
     let Some(row) = repo.view().manifest(&repo.local, &digest)? else {
         return Ok(match repo.is_purged(&digest, 0)? {
             true => verdict(ChangedHere, "it was purged here"),
             false => verdict(Missing, "it has not been copied"),
         });
     };
-    for blob in &row.blobs {
+    for blob in row.blobs.iter().chain(theirs.foreign_layers(&digest)) {
         if repo.local_blob(blob)?.is_none() || !verification.is_reachable(blob).await? {
             let remedy = format!("`trow replication approve {} IMAGE` copies it again", repo.rule.rule.name);
             return Ok(Verdict(

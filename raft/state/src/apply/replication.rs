@@ -265,7 +265,11 @@ fn settle(
         (CopyAction::Delete, _, None) if rule.is_secondary() => {
             return secondary::delete(writer, cx, &record, repo, reference);
         }
-        _ if is_done => {}
+        _ if is_done => {
+            if let Some(order) = order.filter(|_| rule.is_secondary()) {
+                secondary::adopt_order(writer, repo, reference, order)?;
+            }
+        }
         (CopyAction::Keep, ..) => {}
         (CopyAction::Conflict, ..) => rule.conflicts += 1,
         (CopyAction::Store(manifest), Reference::Digest(digest), _) if manifest.digest == *digest => {

@@ -9,7 +9,7 @@ use super::bench::{Bench, manifest, put, repo, tag};
 use crate::replication::RuleRow;
 
 const STALE: Outcome = Outcome::Rejected(Rejection::StaleBase);
-const START: PrimaryPosition = PrimaryPosition { cluster: ClusterId(7), index: 100 };
+const START: PrimaryPosition = PrimaryPosition { cluster: ClusterId(7), index: 100, acknowledged: 90 };
 
 /// Returns a cluster with the image `app:v1` and a rule with this identity, and the image's digest.
 fn cluster(identity: &str) -> (Bench, Digest) {
@@ -90,13 +90,15 @@ fn a_new_rule_is_held_and_keeps_local_repositories_read_only_until_it_is_finishe
 }
 
 #[test]
-fn another_id_or_a_lower_index_holds_the_rule_but_a_late_response_does_not() {
+fn a_primary_that_has_lost_changes_holds_the_rule_but_a_late_response_does_not() {
     let follow = |bench: &Bench, position, base| {
         step(bench, RuleStep::Secondary(SecondaryStep::Follow { position, base }))
     };
-    for position in
-        [PrimaryPosition { index: 119, ..START }, PrimaryPosition { cluster: ClusterId(8), index: 500 }]
-    {
+    for position in [
+        PrimaryPosition { index: 119, ..START },
+        PrimaryPosition { cluster: ClusterId(8), index: 500, ..START },
+        PrimaryPosition { index: 500, acknowledged: 89, ..START },
+    ] {
         let (mut bench, _) = following();
         bench.done(follow(&bench, PrimaryPosition { index: 120, ..START }, 100));
         assert_eq!(bench.run(follow(&bench, position, 100)), STALE);
@@ -133,4 +135,15 @@ fn a_tag_is_not_set_for_a_queue_row_that_a_later_pass_has_replaced() {
         .map(|revision| settle(&bench, reference.clone(), (CopyAction::Tag, Some(digest)), Some(revision)));
     assert_eq!(copies.map(|copy| bench.run(copy)), [STALE, Outcome::Done]);
     assert_eq!((rule(&bench).waiting, rule(&bench).waiting_listings), (0, 0));
+}
+
+#[test]
+fn a_manifest_is_not_stored_once_a_later_pass_has_removed_its_queue_row() {
+    let ((mut bench, _), image) = (following(), manifest("b", &[], &[]));
+    let (digest, reference) = (image.digest, Reference::Digest(image.digest));
+    let store = settle(&bench, reference.clone(), (CopyAction::Store(Box::new(image)), Some(digest)), None);
+    assert_eq!(bench.run(store.clone()), STALE);
+    let items = vec![WorkItem::of(&repo("app"), reference)];
+    bench.done(step(&bench, RuleStep::Queue { items, cause: QueueCause::Pass }));
+    bench.done(store);
 }

@@ -50,7 +50,11 @@ pub(super) fn encode(step: &RuleStep) -> Step {
 }
 
 fn encode_secondary(step: &SecondaryStep) -> Step {
-    let position = |it: &PrimaryPosition| proto::PrimaryPosition { cluster: it.cluster.0, index: it.index };
+    let position = |it: &PrimaryPosition| proto::PrimaryPosition {
+        cluster: it.cluster.0,
+        index: it.index,
+        acknowledged: it.acknowledged,
+    };
     match step {
         SecondaryStep::Approve(at) => Step::ApprovePrimary(position(at)),
         SecondaryStep::Follow { position: at, base } => {
@@ -112,7 +116,11 @@ pub(super) fn decode(step: Option<Step>) -> Result<RuleStep, CodecError> {
 }
 
 fn decode_position(position: proto::PrimaryPosition) -> PrimaryPosition {
-    PrimaryPosition { cluster: ClusterId(position.cluster), index: position.index }
+    PrimaryPosition {
+        cluster: ClusterId(position.cluster),
+        index: position.index,
+        acknowledged: position.acknowledged,
+    }
 }
 
 fn decode_items(items: Vec<proto::WorkItem>) -> Result<Vec<WorkItem>, CodecError> {
@@ -214,7 +222,7 @@ mod tests {
         steps.extend(
             [CopyAction::Keep, CopyAction::Tag, CopyAction::Conflict, CopyAction::Delete].map(settle),
         );
-        let position = PrimaryPosition { cluster: ClusterId(u64::MAX), index: 11 };
+        let position = PrimaryPosition { cluster: ClusterId(u64::MAX), index: 11, acknowledged: 9 };
         let of_secondary = [
             SecondaryStep::Approve(position),
             SecondaryStep::Follow { position, base: 10 },

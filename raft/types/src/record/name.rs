@@ -48,6 +48,7 @@ record_names! {
     ScanResult = "scan-result",
     ScanWorker = "scan-worker",
     ScopedRobot = "scoped-robot",
+    Secondary = "secondary",
     SsoEarlier = "sso-earlier",
     SsoRefresh = "sso-refresh",
     SsoStatus = "sso-status",
@@ -88,7 +89,7 @@ impl RecordName {
             | R::CacheMovedTag | R::PrivateUpstream | R::ScanPulled | R::ScanRequest | R::ScanResult | R::ScanWorker
             // Each site converts these earlier formats of release ages by itself.
             | R::Cooldown | R::ReleaseDate | R::ReleaseFormat | R::Withdrawal
-            | R::ApplyLease | R::DeclarationStatus | R::FinishedRule | R::ReplacedPolicies => Sharing::Local,
+            | R::ApplyLease | R::DeclarationStatus | R::FinishedRule | R::ReplacedPolicies | R::Secondary => Sharing::Local,
         }
     }
 }

@@ -102,14 +102,15 @@ impl Remote {
 
     async fn write(&self, step: Step<'_>) -> Result<Response, UpstreamError> {
         let (repo, method, path) = (step.repo, step.method.clone(), step.path.clone());
+        let expected = if method == Method::POST { 202 } else { 201 };
         let failed = |why: &str| {
             UpstreamError::Bad(format!("remote {}: {why} (request: {method} /v2/{repo}/{path})", self.name))
         };
         match self.send(step).await? {
             // The login page of a proxy is no confirmation.
-            Some(response) if matches!(response.status().as_u16(), 201 | 202) => Ok(response),
+            Some(response) if response.status().as_u16() == expected => Ok(response),
             Some(response) => {
-                Err(failed(&format!("returned {} instead of 201 or 202", response.status().as_u16())))
+                Err(failed(&format!("returned {} instead of {expected}", response.status().as_u16())))
             }
             None => Err(failed("returned 404; some registries require creating the repository first")),
         }

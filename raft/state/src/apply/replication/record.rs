@@ -49,6 +49,8 @@ pub(in crate::apply) fn deletion(
             None if !rule.is_finished && writer.has(Table::RuleRepo, &repo_key(rule.id, repo))? => {
                 (digest, true, None)
             }
+            // So may the former primary of a promoted site.
+            None if rule.is_promoted() => (digest, true, None),
             None => continue,
         };
         let deletion = ChangeInfo { index: cx.index, time: cx.time, at: cx.now, by: cx.actor.to_owned() };

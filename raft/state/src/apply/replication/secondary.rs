@@ -3,7 +3,7 @@
 use trow_raft_types::replication::{
     CopyAction, PrimaryPosition, QUEUE_BATCH, SecondaryStep, Settlement, WorkItem,
 };
-use trow_raft_types::{Reference, Rejection, RepoName};
+use trow_raft_types::{ClusterId, PushOrder, Reference, Rejection, RepoName, SourceOrder};
 
 use super::queue::Queue;
 use crate::StateError;
@@ -11,6 +11,7 @@ use crate::apply::{Context, manifests, tags};
 use crate::journal::RuleAction;
 use crate::key::{self, Table, meta};
 use crate::replication::{QueueRow, Record, RuleRow, item_key, seen_key};
+use crate::row::{ManifestRow, TagRow};
 use crate::rows::Rows as _;
 use crate::writer::Writer;
 
@@ -61,20 +62,64 @@ pub(super) fn step(
 
 fn set_primary(rule: &mut RuleRow, position: PrimaryPosition) {
     (rule.primary_cluster, rule.primary_index) = (Some(position.cluster.0), position.index);
+    rule.primary_acknowledged = position.acknowledged;
 }
 
-/// Returns whether a secondary would set a tag for a queue row that a later pass has replaced or removed.
+/// Returns whether a secondary would copy something for a queue row that a later pass has replaced or removed.
 pub(super) fn is_outdated(
     writer: &Writer<'_>,
     rule: &RuleRow,
     settlement: &Settlement,
 ) -> Result<bool, StateError> {
-    if !rule.is_secondary() || settlement.action != CopyAction::Tag {
+    if !rule.is_secondary() {
         return Ok(false);
     }
     let item = WorkItem::of(&settlement.repo, settlement.reference.clone());
     let queued = writer.row::<QueueRow>(Table::Queue, &item_key(rule.id, &item))?;
-    Ok(queued.is_none_or(|row| Some(row.revision) != settlement.completes))
+    Ok(match &settlement.action {
+        CopyAction::Tag => queued.is_none_or(|row| Some(row.revision) != settlement.completes),
+        // The parts of an approved image have no rows, and another task may have completed this one.
+        CopyAction::Store(manifest) => {
+            queued.is_none()
+                && settlement.purged_at == 0
+                && writer.manifest(&settlement.repo, &manifest.digest)?.is_none()
+        }
+        _ => false,
+    })
+}
+
+/// Gives a reference that both sites have the primary's push order, by which retention finds the newest images.
+pub(super) fn adopt_order(
+    writer: &mut Writer<'_>,
+    repo: &RepoName,
+    reference: &Reference,
+    source: SourceOrder,
+) -> Result<(), StateError> {
+    let cluster = ClusterId(writer.number(Table::Meta, meta::CLUSTER)?);
+    let adopted = |own: PushOrder| {
+        (own.for_copy(cluster) != Some(source)).then_some(PushOrder { source: Some(source), ..own })
+    };
+    match reference {
+        Reference::Tag(tag) => {
+            if let Some(row) = writer.tag(repo, tag)?
+                && let order @ Some(_) = adopted(row.push_order())
+            {
+                writer.put_row(Table::Tag, &key::tag(repo, tag), &TagRow { order, ..row })?;
+            }
+        }
+        Reference::Digest(digest) => {
+            if let Some(row) = writer.manifest(repo, digest)?
+                && let order @ Some(_) = adopted(row.push_order())
+            {
+                writer.put_row(
+                    Table::Manifest,
+                    &key::repo_digest(repo, digest),
+                    &ManifestRow { order, ..row },
+                )?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Deletes a reference that the primary lacks. This is no local deletion, so the record forgets it.
