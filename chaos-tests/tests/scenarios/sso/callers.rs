@@ -15,7 +15,7 @@ use super::fixture::{REPOS, Registry, request, run, text};
 /// A `w` means pushing and deleting, and an `r` only pulling.
 const CALLERS: [(&str, &str, &str); 14] = [
     ("anonymous", "", "r--"),
-    ("admin token", "authenticated view audit scan admin manage", "www"),
+    ("admin token", "authenticated view audit scan replicate admin manage", "www"),
     ("local manager", "authenticated manage person", "rw-"),
     ("robot in a managing group", "authenticated", "rw-"),
     ("workload in a managing group", "authenticated", "rw-"),
@@ -25,7 +25,7 @@ const CALLERS: [(&str, &str, &str); 14] = [
     ("sso manager's token", "authenticated", "rw-"),
     ("sso auditor", "authenticated view audit sso person", "r--"),
     ("sso auditor's token", "authenticated", "r--"),
-    ("sso administrator", "authenticated view audit scan admin manage sso person", "www"),
+    ("sso administrator", "authenticated view audit scan replicate admin manage sso person", "www"),
     ("sso administrator's token", "authenticated", "www"),
     ("sso administrator's narrow token", "authenticated", "rr-"),
 ];
