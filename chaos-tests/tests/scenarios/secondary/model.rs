@@ -29,7 +29,7 @@ async fn no_sequence_loses_an_image_or_reports_a_lag_that_is_better_than_the_tru
             let (_network, sites) = Network::with_sites([1, 3], "").await?;
             sites[1].follow("").await?;
             let (rng, promises) = (StdRng::seed_from_u64(seed), Promises::default());
-            let mut run = Run { sites, rule: "follow".to_owned(), rng, promises };
+            let mut run = Run { sites, rule: "follow".to_owned(), rng, promises, purged: Vec::new() };
             run.run().await.with_context(|| format!("with TROW_SEED={seed}"))?;
             done(run.sites)?;
         }
@@ -45,6 +45,8 @@ struct Run {
     rule: String,
     rng: StdRng,
     promises: Promises,
+    /// The purged manifests, each before its parts.
+    purged: Vec<String>,
 }
 
 impl Run {
@@ -110,7 +112,10 @@ impl Run {
             (3, Some((name, _))) => drop(primary.expect_exit(0, &format!("delete {name}")).await?),
             (4, Some((_, digest))) => drop(primary.expect_exit(0, &format!("delete {repo}@{digest}")).await?),
             (5, Some((_, digest))) => {
-                drop(primary.expect_exit(0, &format!("delete {repo}@{digest} --purge")).await?)
+                primary.expect_exit(0, &format!("delete {repo}@{digest} --purge")).await?;
+                let after = primary.inventory().await?;
+                let parts = before.keys().filter(|name| name.contains('@') && !after.contains_key(*name));
+                self.purged.extend([format!("{repo}@{digest}")].into_iter().chain(parts.cloned()));
             }
             (6 | 7, _)
                 if choice == 7
@@ -163,6 +168,14 @@ impl Run {
         let (old, known_to) = (self.rule.clone(), caught_up_to(&self.sites[1].status(&self.rule).await?));
         self.swap(new);
         self.promises.promoted(known_to.unwrap_or(0));
+        // As the guide says. Otherwise the former primary would never copy these.
+        for name in std::mem::take(&mut self.purged) {
+            let before = self.sites[0].inventory().await?;
+            if before.contains_key(&name) {
+                self.sites[0].expect_exit(0, &format!("delete {name} --purge")).await?;
+                self.promises.changed(&before, &self.sites[0].inventory().await?);
+            }
+        }
         for _ in 0..3 {
             let choice = self.rng.random_range(0..8);
             self.change(choice).await?;
