@@ -37,20 +37,23 @@ async fn a_private_pinned_image_keeps_the_layers_of_a_pushed_image_that_is_colle
             (Upstream::start().await?, Upstream::start().await?, tempfile::tempdir()?);
         let config = format!("{KEEPS}gc.grace = \"5s\"\n{}", with_a_login(dir.path(), &open, &upstream)?);
         let mut cache =
-            CacheFixture { cluster: Cluster::start(Plan::of(1).config(&config)).await?, upstream };
+            CacheFixture { cluster: Cluster::start(Plan::of(3).config(&config)).await?, upstream };
         let (alice, image) = (cache.clients().remove(0).authorized(ALICE), Image::random(&[1000]));
         ensure!(image.push(&alice, "team/app", "1").await?.status == 201, "the push");
         cache.upstream.add(REPO, "1", &image);
         pull(&alice, HERE, "1", &image).await?;
+        let is_replicated =
+            || image.blobs.iter().all(|(blob, _)| holders(&cache.cluster.nodes, blob).len() == 3);
+        until_strict("each blob has three replicas", LIMIT, async || Ok(is_replicated())).await?;
+        // A node looks for such layers when it starts, and this one must catch up first to know of the pin.
+        cache.cluster.nodes[2].kill();
         cache.until_prints("cache pin app:1", 0, &[]).await?;
-        // A node looks for such layers when it starts.
-        cache.cluster.nodes[0].kill();
         cache.cluster.start_all().await?;
 
         cache.upstream.down().await;
         cache.until_prints(&format!("delete team/app@{}", image.digest), 0, &[]).await?;
         cache.until_prints("gc run", 0, &["collected 2 blobs", "all nodes have deleted"]).await?;
-        let alice = cache.clients().remove(0).authorized(ALICE);
+        let alice = cache.clients().remove(2).authorized(ALICE);
         pull(&alice, HERE, "1", &image).await?;
 
         // The upstream has never sent the layer, so permission for its repository is not enough.

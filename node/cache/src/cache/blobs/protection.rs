@@ -16,6 +16,8 @@ use crate::in_use::protected;
 /// The interval at which the members are compared, and at which missing origins are recorded.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 const ORIGINS_INTERVAL: Duration = Duration::from_secs(30);
+/// The pause between attempts to catch up with the cluster after startup.
+const CATCH_UP_RETRY: Duration = Duration::from_secs(1);
 
 impl UpstreamBlobs {
     /// Maintains the replicas and origins of protected blobs. Never returns.
@@ -30,6 +32,10 @@ impl UpstreamBlobs {
             }
         };
         let origins = async {
+            // After a restart, the local metadata may lack the latest pins, even those that this node acknowledged.
+            while self.cluster_state.confirmed().await.is_err() {
+                sleep(CATCH_UP_RETRY).await;
+            }
             loop {
                 if let Err(error) = self.record_origins().await {
                     tracing::debug!(%error, "failed to record origins of protected blobs, will retry");
