@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use trow_api_admin::audit::record::kind;
 use trow_api_admin::text::pluralize;
 use trow_api_admin::types::apply::{ChangeAction, ObjectChange};
-use trow_api_oci::records::Record as _;
+use trow_api_oci::records::{Record as _, Stored};
 use trow_api_policy::declaration::{InvalidDeclaration, ObjectName, PolicyName};
 use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
@@ -247,8 +247,27 @@ impl Planner {
         Ok(names)
     }
 
+    /// Keeps a secondary from copying a robot account that its chart deletes.
+    pub(super) fn remember_pruned(&mut self, name: &str) -> Result<(), StateError> {
+        if !self.input.declaration.is_chart() || !self.view.is_secondary()? {
+            return Ok(());
+        }
+        let object = ObjectName::Robot(name.to_owned());
+        let Stored { revision, value } = Owner::get(&self.view, &object.to_string())?.unwrap_or_default();
+        let pruned_secret = self.view.robot(name)?.map(|row| row.robot.secret.hash);
+        let owner = Owner { is_locked: false, pruned_secret, ..value };
+        self.keep(&object);
+        self.step(Phase::Claim, Step::Records(vec![owner.put(&object.to_string(), revision)], None));
+        Ok(())
+    }
+
     fn release_rest(&mut self) -> Result<(), StateError> {
+        let is_secondary = self.view.is_secondary()?;
         for name in self.unclaimed()? {
+            let owner = Owner::get(&self.view, &name.to_string())?;
+            if is_secondary && owner.is_some_and(|owner| owner.value.pruned_secret.is_some()) {
+                continue;
+            }
             if matches!(name, ObjectName::Policy(_)) {
                 self.report(&name, ChangeAction::Released, Vec::new());
             }

@@ -19,6 +19,7 @@ use trow_replication::{CopyError, Primary};
 
 use super::Site;
 use super::shared::{self, Key, Kind};
+use crate::apply::owner::Owner;
 use crate::robots::disable::keep_disabled;
 
 /// The number of values that are requested at a time.
@@ -146,6 +147,13 @@ fn compare(view: &View, values: BTreeMap<Key, Option<Bytes>>, has_object: bool) 
             continue;
         }
         if let Some(theirs) = theirs {
+            if change.old.is_none() && Owner::has_pruned(view, key.name(), &theirs)? {
+                plan.notes.push(format!(
+                    "{ROBOT_PREFIX}{} was removed from this site's values, but still exists at the primary",
+                    key.name()
+                ));
+                continue;
+            }
             let mut robot = theirs.clone();
             keep_disabled(view, &mut robot)?;
             if robot != theirs {
