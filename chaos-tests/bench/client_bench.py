@@ -15,6 +15,7 @@ Workloads:
 
 The time ends when crane exits. The registry's CPU time includes later work, such as Trow's third replica.
 The disk's time is for writing 190 MiB with dd and syncing it once.
+With --login, every registry uses TLS and requires a user from an htpasswd file. This needs openssl and htpasswd.
 With --requests, the script then runs `trow bench run` against the same registries.
 """
 
@@ -24,6 +25,7 @@ import json
 import os
 import random
 import resource
+import secrets
 import shutil
 import statistics
 import subprocess
@@ -36,7 +38,7 @@ from pathlib import Path
 from subprocess import PIPE, STDOUT
 
 from capped_cluster import wait_until
-from registries import Registry, start_distribution, start_trow, start_zot, urls
+from registries import OPEN, Registry, Security, create_certificate, start_distribution, start_trow, start_zot, urls
 
 MIB = 1 << 20
 BASE_LAYERS = [int(size * MIB) for size in (60, 36, 0.75, 24, 3, 18, 0.25, 12, 24, 9.5)]
@@ -168,6 +170,11 @@ def compare_clients(crane: str, registries: list[Registry], directory: Path, rou
                     samples[workload][registry.name].append(measure(registry, commands))
                 shutil.rmtree(pulled)
             disk.append(measure_disk(blobs, directory, number))
+    print_samples(samples)
+    print(f"{'disk':12} {'dd':13} {milliseconds(disk)}", flush=True)
+
+
+def print_samples(samples: dict[str, dict[str, list[Sample]]]) -> None:
     print(f"{'workload':12} {'registry':13} {'median time (range)':26} {'registry CPU':>12} {'crane CPU':>10}")
     for workload, by_registry in samples.items():
         for name, results in by_registry.items():
@@ -175,7 +182,15 @@ def compare_clients(crane: str, registries: list[Registry], directory: Path, rou
             client = statistics.median(sample.client_cpu for sample in results) * 1e3
             times = milliseconds([sample.seconds for sample in results])
             print(f"{workload:12} {name:13} {times:26} {server:9.0f} ms {client:7.0f} ms")
-    print(f"{'disk':12} {'dd':13} {milliseconds(disk)}", flush=True)
+
+
+def create_login(directory: Path, ports: range) -> Path:
+    """Returns an htpasswd file with one user, as whom crane then logs in to these ports."""
+    htpasswd, login = directory / "htpasswd", {"username": "bench", "password": secrets.token_hex()}
+    subprocess.run(["htpasswd", "-Bbc", htpasswd, *login.values()], check=True, capture_output=True, timeout=60)
+    (directory / "config.json").write_text(json.dumps({"auths": {f"127.0.0.1:{port}": login for port in ports}}))
+    os.environ["DOCKER_CONFIG"] = str(directory)
+    return htpasswd
 
 
 def compare_requests(binary: str, registries: list[Registry], directory: Path, rounds: int) -> None:
@@ -199,20 +214,26 @@ def main() -> None:
     parser.add_argument("--crane", default="crane", help="path of the crane binary")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--dir", help="directory on the disk to measure")
-    parser.add_argument("--requests", action="store_true", help="also measure the throughput of single request types")
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument("--login", action="store_true", help="use TLS, and require a login")
+    mode.add_argument("--requests", action="store_true", help="also measure the throughput of single request types")
     flags = parser.parse_args()
     with tempfile.TemporaryDirectory(dir=flags.dir) as temporary, ExitStack() as stack:
         directory = Path(temporary)
-        starts = [start_trow("trow-3", flags.trow, directory, 5000, 3)]
-        starts.append(start_trow("trow-1", flags.trow, directory, 5030, 1))
+        security = OPEN
+        if flags.login:
+            security = Security(create_certificate(directory), create_login(directory, range(5000, 5083)))
+        settings = security.trow()
+        starts = [start_trow("trow-3", flags.trow, directory, 5000, 3, settings=settings)]
+        starts.append(start_trow("trow-1", flags.trow, directory, 5030, 1, settings=settings))
         if flags.baseline:
-            starts.append(start_trow("baseline-3", flags.baseline, directory, 5040, 3))
-            starts.append(start_trow("baseline-1", flags.baseline, directory, 5070, 1))
+            starts.append(start_trow("baseline-3", flags.baseline, directory, 5040, 3, settings=settings))
+            starts.append(start_trow("baseline-1", flags.baseline, directory, 5070, 1, settings=settings))
         if flags.zot:
-            starts.append(start_zot("zot", flags.zot, directory, 5080, commit=False))
-            starts.append(start_zot("zot-commit", flags.zot, directory, 5081, commit=True))
+            starts.append(start_zot("zot", flags.zot, directory, 5080, security=security))
+            starts.append(start_zot("zot-commit", flags.zot, directory, 5081, commit=True, security=security))
         if flags.distribution:
-            starts.append(start_distribution("distribution", flags.distribution, directory, 5082))
+            starts.append(start_distribution("distribution", flags.distribution, directory, 5082, security))
         registries = [stack.enter_context(start) for start in starts]
         for registry in registries:
             wait_until_idle(registry)

@@ -1,11 +1,13 @@
 """Starts Trow, zot and Distribution on loopback, for the benchmarks that compare them.
 
-Each registry uses its default settings, with request logging enabled and no authentication.
+Each registry uses its default settings, with request logging enabled. It serves anonymous clients over plain HTTP,
+unless it gets the files for TLS or a login.
 """
 
 import json
 import os
 import re
+import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -34,6 +36,34 @@ class Registry:
         return [float(re.findall(rf"^{name} (\S+)$", page, re.MULTILINE)[0]) for page in pages]
 
 
+@dataclass(frozen=True)
+class Security:
+    """The certificate with its key, and the htpasswd file. Either is optional."""
+
+    tls: tuple[Path, Path] | None = None
+    htpasswd: Path | None = None
+
+    def trow(self) -> str:
+        tls = f'server.tls = {{ cert = "{self.tls[0]}", key = "{self.tls[1]}" }}\n' if self.tls else ""
+        return tls + (f'auth.htpasswd = "{self.htpasswd}"\n' if self.htpasswd else "")
+
+
+OPEN = Security()
+
+
+def create_certificate(directory: Path) -> tuple[Path, Path]:
+    """Returns a certificate for 127.0.0.1 and its key. The programs that are started afterwards trust its CA."""
+    ca, certificate, key = (directory / name for name in ("ca.crt", "server.crt", "server.key"))
+    request = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
+    authority = ["-subj", "/CN=bench", "-out", str(ca), "-keyout", f"{ca}.key"]
+    server = ["-subj", "/CN=registry", "-out", str(certificate), "-keyout", str(key), "-CA", str(ca)]
+    server += ["-CAkey", f"{ca}.key", "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"]
+    for arguments in (authority, server):
+        subprocess.run([*request, *arguments], check=True, capture_output=True, timeout=60)
+    os.environ["SSL_CERT_FILE"] = str(ca)
+    return certificate, key
+
+
 def urls(ports: list[int]) -> str:
     return ",".join(f"http://127.0.0.1:{port}" for port in ports)
 
@@ -60,24 +90,48 @@ def start_trow(
 
 
 @contextmanager
-def start_zot(name: str, binary: str, directory: Path, port: int, commit: bool) -> Iterator[Registry]:
+def start_zot(
+    name: str,
+    binary: str,
+    directory: Path,
+    port: int,
+    commit: bool = False,
+    security: Security = OPEN,
+    upstream: dict[str, object] | None = None,
+) -> Iterator[Registry]:
+    http: dict[str, object] = {"address": "127.0.0.1", "port": str(port)}
+    if security.tls:
+        http["tls"] = {"cert": str(security.tls[0]), "key": str(security.tls[1])}
+    if security.htpasswd:
+        http["auth"] = {"htpasswd": {"path": str(security.htpasswd)}}
     config = {
         "storage": {"rootDirectory": str(directory / name), "commit": commit},
-        "http": {"address": "127.0.0.1", "port": str(port)},
+        "http": http,
         "log": {"level": "info"},
     }
+    if upstream:
+        config["extensions"] = {"sync": {"enable": True, "registries": [upstream]}}
     with start_single(name, [binary, "serve"], config, directory, port) as registry:
         yield registry
 
 
 @contextmanager
-def start_distribution(name: str, binary: str, directory: Path, port: int) -> Iterator[Registry]:
+def start_distribution(
+    name: str, binary: str, directory: Path, port: int, security: Security = OPEN, upstream: str | None = None
+) -> Iterator[Registry]:
+    http: dict[str, object] = {"addr": f"127.0.0.1:{port}"}
+    if security.tls:
+        http["tls"] = {"certificate": str(security.tls[0]), "key": str(security.tls[1])}
     config = {
         "version": "0.1",
         # The official image enables this cache.
         "storage": {"filesystem": {"rootdirectory": str(directory / name)}, "cache": {"blobdescriptor": "inmemory"}},
-        "http": {"addr": f"127.0.0.1:{port}"},
+        "http": http,
     }
+    if security.htpasswd:
+        config["auth"] = {"htpasswd": {"realm": "bench", "path": str(security.htpasswd)}}
+    if upstream:
+        config["proxy"] = {"remoteurl": upstream}
     # Version 3 exports traces unless this is set.
     command = ["env", "OTEL_TRACES_EXPORTER=none", binary, "serve"]
     with start_single(name, command, config, directory, port) as registry:
@@ -89,5 +143,10 @@ def start_single(name: str, command: list[str], config: object, directory: Path,
     config_file = directory / f"{name}.json"
     config_file.write_text(json.dumps(config))
     with spawn([*command, str(config_file)], directory / f"{name}.log") as process:
-        wait_until(name, lambda: get(port, "/v2/") is not None)
+        wait_until(name, lambda: is_listening(port))
         yield Registry(name, [port], [process.pid])
+
+
+def is_listening(port: int) -> bool:
+    with socket.socket() as connection:
+        return connection.connect_ex(("127.0.0.1", port)) == 0

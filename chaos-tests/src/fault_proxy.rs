@@ -1,6 +1,7 @@
 //! An HTTP proxy in front of a registry, which can cut the connection and falsify responses.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use bytes::Bytes;
@@ -37,6 +38,8 @@ pub enum Fault {
     Truncate,
     /// It gets the last response to its path, whatever the query was.
     Replay,
+    /// It is forwarded after this time.
+    Delay(Duration),
 }
 
 #[derive(Default)]
@@ -144,6 +147,7 @@ async fn handle(
         }
         (Some(Fault::Body(body)), _) => return Ok(Response::new((*body).into())),
         (Some(Fault::Replay), Some(body)) => return Ok(Response::new(body.into())),
+        (Some(Fault::Delay(delay)), _) => tokio::time::sleep(*delay).await,
         _ => {}
     }
     let mut reachable = None;

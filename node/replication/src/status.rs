@@ -117,3 +117,20 @@ fn recently_replaced(view: &View) -> Result<Option<ReplicationPolicy>, StateErro
     };
     Ok(row.and_then(|row| ReplicationPolicy::parse(&String::from_utf8_lossy(&row.document)).ok()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lag_of_a_secondary_is_unknown_after_its_clock_was_set_back() {
+        let row = |caught_up_at| RuleRow {
+            identity: "secondary paris".to_owned(),
+            caught_up_at,
+            ..RuleRow::default()
+        };
+        let now = clock::now();
+        assert!((5000..now).contains(&lag(&row(now - 5000))));
+        assert!(lag(&row(now + 7_200_000)) >= now);
+    }
+}

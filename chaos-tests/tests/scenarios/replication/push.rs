@@ -17,7 +17,7 @@ use trow_raft_types::Digest;
 use super::large_copy::{SIGNATURE_FORMS, sign};
 use super::rules::{index, referrer, remote, remote_with_login, signature_tag};
 use crate::pull_through::private::WONDERLAND;
-use crate::secondary::sites::logged_in;
+use crate::secondary::sites::{Network, done, logged_in};
 
 const OPEN: &str = "rules: [{who: [anyone], can: [push, delete], repos: ['**']}]";
 
@@ -185,6 +185,85 @@ async fn a_new_leader_repairs_missing_parts_but_keeps_what_others_have_pushed_to
         ensure!(fixture.findings(0).await?.is_empty());
         partner.done()?;
         fixture.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wrong_responses_of_a_proxy_confirm_nothing_and_hide_no_referrer_of_the_remote() {
+    if !require::tools(&["docker-registry"]) {
+        return;
+    }
+    scenario("replication-push-proxy", LIMIT, async {
+        let dir = tempfile::tempdir()?;
+        let (partner, link) =
+            (Registry::start(&dir.path().join("partner")).await?, FaultProxy::start().await?);
+        link.forward_to([partner.address.clone()]);
+        let fixture = TestCluster::start(Plan::of(1).config(&remote(&link.address))).await?;
+        let image = fixture.push("app", "v1").await?;
+        link.inject(Fault::Body("<h1>Log in</h1>"), "PUT /v2/app/manifests/v1", usize::MAX);
+        set_rule(&fixture, "").await?;
+        let rule =
+            fixture.until_rule(WAIT_LIMIT, |rule| rule.to_string().contains("200 instead of 201")).await?;
+        ensure!(rule["copied_tags"] == 0 && rule["caught_up_at"].is_null(), "{rule}");
+        link.heal();
+        next_pass(&fixture).await?;
+
+        let (theirs, own, there) = (referrer(&image)?, referrer(&image)?, partner.client());
+        let tag = format!("sha256-{}", image.digest.hex());
+        theirs.push(&there, "app", &theirs.digest.to_string()).await?;
+        ensure!(there.put_manifest("app", &tag, INDEX, index(&[&theirs])).await?.status == 201);
+        link.inject(Fault::Status(404), "GET ", usize::MAX);
+        own.push(&fixture.nodes[0], "app", &own.digest.to_string()).await?;
+        fixture.until_rule(WAIT_LIMIT, |rule| rule["failed"] == 1).await?;
+        link.heal();
+        next_pass(&fixture).await?;
+        let listed = String::from_utf8(there.manifest("app", &tag).await?.body.into())?;
+        ensure!(listed.contains(&theirs.digest.hex()) && listed.contains(&own.digest.hex()), "{listed}");
+        fixture.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn uploads_that_wait_for_the_bandwidth_limit_do_not_time_out() {
+    scenario("replication-push-bandwidth", LIMIT, async {
+        let (partner, link) = (TestCluster::start(Plan::of(1)).await?, FaultProxy::start().await?);
+        link.forward_to([partner.cluster.nodes[0].client.clone()]);
+        let settings = format!("{}bandwidth = '200KiB/s'\ntimeout = '2s'\n", remote(&link.address));
+        let fixture = TestCluster::start(Plan::of(1).config(&settings)).await?;
+        let image = Image::random(&[350_000; 4]);
+        image.push(&fixture.nodes[0], "app", "v1").await?;
+        set_rule(&fixture, "").await?;
+        fixture.until_rule(WAIT_LIMIT, |rule| rule["caught_up_at"].is_string()).await?;
+        partner.pulls("app", "v1", &image).await?;
+        let uploads = link.take_requests().into_iter().filter(|line| line.starts_with("PUT /v2/app/blobs/"));
+        ensure!(uploads.count() == image.blobs.len(), "an upload was repeated");
+        partner.done()?;
+        fixture.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_secondary_pushes_nothing_until_it_has_caught_up() {
+    scenario("replication-push-secondary", LIMIT, async {
+        let partner = TestCluster::start(Plan::of(1)).await?;
+        let (_network, [paris, berlin]) =
+            Network::with_sites([1, 1], &remote(&partner.cluster.nodes[0].client)).await?;
+        let (outdated, current) = (berlin.push("app", "latest").await?, paris.push("app", "latest").await?);
+        let rules =
+            format!("rules:{}\n  move: {{ mode: copy, to: old, every: 1s }}", berlin.rule_line("follow", ""));
+        berlin.set_policy(0, "replication", &rules).await?;
+        berlin.until_status("move", |rule| rule["problem"].to_string().contains("may be outdated")).await?;
+        berlin.approve(0, "follow --force").await?;
+        until("the tag is pushed", WAIT_LIMIT, async || {
+            partner.pulls("app", "latest", &current).await.map(|()| true)
+        })
+        .await?;
+        partner.lacks("app", &outdated.digest.to_string()).await?;
+        partner.done()?;
+        done([paris, berlin])
     })
     .await;
 }

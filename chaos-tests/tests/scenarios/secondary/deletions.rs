@@ -1,5 +1,7 @@
 //! Only the primary's own statement deletes anything at a secondary.
 
+use std::time::Duration;
+
 use anyhow::ensure;
 use chaos_tests::fault_proxy::Fault;
 use chaos_tests::image::MANIFEST;
@@ -112,6 +114,25 @@ async fn deletions_wait_for_the_images_that_replace_them_and_can_be_undone_after
             signed.iter().all(|name| restored.contains_key(name)),
             "{restored:?} lacks some of {signed:?}"
         );
+        done([paris, berlin])
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_lag_waits_for_the_deletion_of_an_image_whose_tag_moves_during_the_pass() {
+    scenario("secondary-deferred", LIMIT, async {
+        let (_network, [paris, berlin]) = Network::with_sites([1, 1], "").await?;
+        let old = paris.push("web", "latest").await?;
+        berlin.follow("every: 1h").await?;
+        paris.push("web", "latest").await?;
+        paris.expect_exit(0, &format!("delete web@{}", old.digest)).await?;
+        paris.push("slow", "v1").await?;
+        // The new image arrives before the pass deletes anything. Any further pass is too slow to hide a mistake.
+        paris.link.inject(Fault::Delay(Duration::from_secs(2)), "inventory/repository?repo=slow", 1);
+        paris.link.inject(Fault::Delay(Duration::from_secs(1)), "shared?", usize::MAX);
+        berlin.catch_up("follow").await?;
+        berlin.lacks("web", &old.digest.to_string()).await?;
         done([paris, berlin])
     })
     .await;
