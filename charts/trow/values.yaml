@@ -98,7 +98,8 @@ ingress:
   enabled: false             # Create an Ingress.
   className: ""              # IngressClass. If empty, the default IngressClass is used.
   host: ""                   # Hostname of the Ingress.
-  tlsSecret: ""              # Secret with the TLS certificate for that hostname.
+  extraHosts: []             # Further hostnames of the Ingress, such as those of two sites.
+  tlsSecret: ""              # Secret with the TLS certificate for those hostnames.
   annotations: {}            # Annotations for the Ingress. Use them to raise body size limits and timeouts for pushes.
 
 httpRoute:

@@ -131,7 +131,9 @@ pub async fn update<T, E: From<UpdateError>>(
         if changes.is_empty() {
             return Ok((result, 0));
         }
+        // What a site declares is its own, and changes together with the record of its source.
         if changes.iter().any(is_copied_from_primary)
+            && changes.iter().all(|change| change.kind != RecordName::Owner.as_str())
             && let Some(rejection) = view.secondary_rejection().map_err(UpdateError::from)?
         {
             return Err(UpdateError::from(rejection).into());

@@ -3,6 +3,7 @@ ingress:
   enabled: true
   className: nginx
   host: registry.example.com
+  extraHosts: [paris.registry.example.com]
   tlsSecret: registry-tls
   annotations:
     nginx.ingress.kubernetes.io/proxy-body-size: "0"

@@ -62,7 +62,7 @@ app.kubernetes.io/component: mirror
 
 {{/* All names by which clients come, as JSON. */}}
 {{- define "trow.hostnames" -}}
-{{ concat .Values.hostnames (compact (list .Values.ingress.host)) .Values.httpRoute.hostnames | uniq | toJson }}
+{{ concat .Values.hostnames (compact (list .Values.ingress.host)) (.Values.ingress.extraHosts | default list) .Values.httpRoute.hostnames | uniq | toJson }}
 {{- end }}
 
 {{/* The audience of the tokens that kubelets may get for Pods, if they may. */}}

@@ -108,6 +108,9 @@ Settings that have two names use the older one, which every version of the image
 {{- /* An ingress ends TLS, and clients that log in must be told to come back by HTTPS. */ -}}
 {{- if and .ingress.enabled .ingress.tlsSecret .ingress.host (not (hasKey $auth "realm")) (not (hasKey $server "trusted_proxies")) -}}
   {{- $_ := set $auth "realm" (printf "https://%s/v2/token" .ingress.host) -}}
+  {{- range .ingress.extraHosts -}}
+    {{- $_ := set $auth "extra_realms" (append (get $auth "extra_realms" | default list) (printf "https://%s/v2/token" .)) -}}
+  {{- end -}}
 {{- end -}}
 {{- toToml $settings -}}
 {{- end -}}

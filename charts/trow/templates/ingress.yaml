@@ -1,4 +1,6 @@
 {{- if .Values.ingress.enabled }}
+{{- $host := required "ingress.host: required when ingress.enabled is true" .Values.ingress.host }}
+{{- $hosts := prepend (.Values.ingress.extraHosts | default list) $host | uniq }}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
@@ -12,19 +14,21 @@ spec:
   {{- with .Values.ingress.tlsSecret }}
   tls:
     - secretName: {{ . }}
-      hosts: [{{ $.Values.ingress.host }}]
+      hosts: [{{ join ", " $hosts }}]
   {{- end }}
   rules:
-    - host: {{ required "ingress.host: required when ingress.enabled is true" .Values.ingress.host }}
+    {{- range $hosts }}
+    - host: {{ . }}
       http:
         paths:
           - path: /
             pathType: Prefix
             backend:
               service:
-                name: {{ include "trow.name" . }}
+                name: {{ include "trow.name" $ }}
                 port:
-                  number: {{ .Values.service.port }}
+                  number: {{ $.Values.service.port }}
+    {{- end }}
 {{- end }}
 {{- if .Values.httpRoute.enabled }}
 ---

@@ -8,7 +8,7 @@ use trow_raft_types::{RecordChange, RecordClass, RecordKind, RecordName};
 
 /// A rule that was finished and then removed. The key is its name.
 #[derive(Default, Serialize, Deserialize)]
-struct FinishedRule {
+pub(crate) struct FinishedRule {
     #[serde(flatten)]
     unknown: UnknownFields,
 }

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use trow_raft_consensus::blocking;
 use trow_raft_state::StateError;
+use trow_raft_state::replication::Lane;
 use trow_raft_types::replication::{CopyAction, QueueCause, RuleStep, Settlement, WorkItem};
 use trow_raft_types::{Digest, Reference, RepoName};
 
@@ -89,10 +90,9 @@ impl Pusher {
 
     async fn update_queue(self: &Arc<Self>, name: &RepoName) -> Result<(), CopyError> {
         let (rule, this, repo) = (&self.rule, self.clone(), name.clone());
-        let (add, remove, is_selected) = blocking(move || {
+        let (add, retry, remove, is_selected) = blocking(move || {
             let view = this.rule.cx.metadata.local();
-            let Selection { references: selected, unusual_tags } =
-                selection::of(&view, &this.rule.rule, &repo)?;
+            let Selection { references: selected, unusual_tags } = selection::of(&view, &this.rule, &repo)?;
             match unusual_tags.is_empty() {
                 true => this.unusual_tags.lock().remove(&repo),
                 false => this.unusual_tags.lock().insert(repo.clone(), Arc::new(unusual_tags)),
@@ -106,8 +106,20 @@ impl Pusher {
                 .filter(|(item, digest)| !this.is_confirmed(item, digest))
                 .map(|(item, _)| item)
                 .collect();
+            // A failed tag that has moved since does not wait for its next attempt.
+            let mut retry = Vec::new();
+            for reference in queued.iter().filter(|one| selected.contains_key(one)) {
+                let (Reference::Tag(tag), item) = (reference, WorkItem::of(&repo, reference.clone())) else {
+                    continue;
+                };
+                let failed = view.queued(this.rule.id, &item)?.filter(|row| row.is_in(Lane::Failed));
+                let has_moved = failed
+                    .zip(view.tag(&repo, tag)?)
+                    .is_some_and(|(row, tag)| tag.push_order().index > row.revision);
+                retry.extend(has_moved.then_some(item));
+            }
             let remove: Vec<_> = queued.into_iter().filter(|one| !selected.contains_key(one)).collect();
-            Ok::<_, StateError>((add, remove, !selected.is_empty()))
+            Ok::<_, StateError>((add, retry, remove, !selected.is_empty()))
         })
         .await?;
         for reference in remove {
@@ -116,6 +128,7 @@ impl Pusher {
             self.settle(name, reference, Outcome::default(), revision).await?;
         }
         rule.enqueue(&add, QueueCause::Pass).await?;
+        rule.enqueue(&retry, QueueCause::Request).await?;
         match rule.cx.metadata.local().rule_repo(rule.id, name)? {
             row if is_selected && !row.is_listed => {
                 rule.commit(RuleStep::Listed { repo: name.clone(), completes: 0 })

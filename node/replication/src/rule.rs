@@ -26,6 +26,18 @@ pub(crate) struct RuleHandle {
 }
 
 impl RuleHandle {
+    /// Returns the reason if a lack of disk space prevents copying.
+    pub(crate) fn full_disk(&self) -> Result<Option<String>, CopyError> {
+        let min_free = self.remote()?.settings.min_free;
+        let mut disks = (self.cx.disks)().into_iter().filter(|_| !self.rule.is_push);
+        Ok(disks.find(|disk| disk.available < disk.total / 100 * u64::from(min_free)).map(|disk| {
+            format!(
+                "{} has less than {min_free}% free space: add space, or lower remote.{}.min_free",
+                disk.node, self.rule.remote
+            )
+        }))
+    }
+
     pub(crate) fn remote(&self) -> Result<&RemoteClients, CopyError> {
         self.cx.remote(&self.rule)
     }

@@ -189,7 +189,7 @@ impl Worker {
 
     /// Fails if the settings, a full disk or outdated tags prevent all copying.
     fn blocker(&self) -> Result<(), CopyError> {
-        let (min_free, view) = (self.rule.remote()?.settings.min_free, self.rule.cx.metadata.local());
+        let (full_disk, view) = (self.rule.full_disk()?, self.rule.cx.metadata.local());
         if let Some((name, row)) = view.secondary_rule()?.filter(|_| self.rule.rule.is_push)
             && (view.is_held(&row)? || row.caught_up_at == 0)
         {
@@ -197,16 +197,7 @@ impl Worker {
                 "this site's tags may be outdated until the rule {name} has caught up"
             )));
         }
-        match (self.rule.cx.disks)()
-            .into_iter()
-            .find(|disk| !self.rule.rule.is_push && disk.available < disk.total / 100 * u64::from(min_free))
-        {
-            None => Ok(()),
-            Some(disk) => Err(CopyError::Local(format!(
-                "{} has less than {min_free}% free space: add space, or lower remote.{}.min_free",
-                disk.node, self.rule.rule.remote
-            ))),
-        }
+        full_disk.map_or(Ok(()), |why| Err(CopyError::Local(why)))
     }
 
     fn start_pass(&mut self, row: &RuleRow) {

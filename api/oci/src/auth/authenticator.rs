@@ -359,7 +359,9 @@ impl Authenticator {
         if !request.auth_state.has_logins || !self.auth.tokens_supported() {
             return None;
         }
-        if let Some(realm) = &self.auth.parts().settings.realm {
+        let settings = &self.auth.parts().settings;
+        let extra = settings.extra_realms.iter().find(|realm| request.client.has_requested_host_of(realm));
+        if let Some(realm) = extra.or(settings.realm.as_ref()) {
             return Some(realm.clone());
         }
         if request.client.is_proxied() && !self.warned.swap(true, Ordering::Relaxed) {

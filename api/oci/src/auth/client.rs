@@ -66,6 +66,16 @@ pub struct Client {
 }
 
 impl Client {
+    /// Returns whether the requested host name is that of `url`, whatever the ports are.
+    pub(super) fn has_requested_host_of(&self, url: &str) -> bool {
+        let requested =
+            self.host.as_ref().and_then(|host| http::uri::Authority::try_from(host.as_bytes()).ok());
+        let url = url.parse::<http::Uri>().ok();
+        requested
+            .zip(url.as_ref().and_then(http::Uri::host))
+            .is_some_and(|(own, host)| own.host().eq_ignore_ascii_case(host))
+    }
+
     /// Identifies the client of a request. `tls` is whether the listener uses TLS.
     pub(super) fn from_request(head: &Parts, proxies: &[Network], tls: bool) -> Client {
         let host = match head.uri.authority() {

@@ -32,6 +32,8 @@ pub struct AuthSettings {
     pub record_addresses: bool,
     /// `auth.realm`: the token endpoint URL, if it differs from the URL that clients use to reach this node.
     pub realm: Option<String>,
+    /// `auth.extra_realms`: further such URLs, each for the clients that have requested its host.
+    pub extra_realms: Vec<String>,
     /// `server.trusted_proxies`.
     pub trusted_proxies: Vec<Network>,
     /// Whether the listener uses TLS (`server.tls`).
@@ -66,6 +68,7 @@ impl Default for AuthSettings {
             has_console: true,
             record_addresses: true,
             realm: None,
+            extra_realms: Vec::new(),
             trusted_proxies: Vec::new(),
             tls: false,
             scan_worker: None,

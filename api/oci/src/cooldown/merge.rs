@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 
 use super::ages::TAGS_MAX;
 use super::observe::DIGESTS_MAX;
-use super::{Release, TagHistory};
+use super::{Kept, Release, TagHistory};
 
 impl Release {
     /// Adds what another site knows about the digest.
@@ -22,6 +22,28 @@ impl Release {
         for tag in other.tags {
             if (1..TAGS_MAX).contains(&self.tags.len()) {
                 self.tags.insert(tag);
+            }
+        }
+    }
+}
+
+impl Kept {
+    /// Returns whether the namespace keeps the digest under any minimum. Other records last only as long as a workload
+    /// of their own site does.
+    pub fn is_final(&self) -> bool {
+        self.ran_under_ms.is_none() && !self.is_guess
+    }
+
+    /// Adds another site's final record, so that a workload can move here with its digest.
+    pub fn merge(&mut self, other: Kept) {
+        (self.ran_under_ms, self.is_guess) = (None, false);
+        self.after_revocation = self.after_revocation.max(other.after_revocation);
+        self.has_untagged_name |= other.has_untagged_name;
+        self.used = self.used.max(other.used);
+        for (tag, last) in other.tags {
+            if self.tags.len() < TAGS_MAX || self.tags.contains_key(&tag) {
+                let own = self.tags.entry(tag).or_default();
+                *own = last.max(*own);
             }
         }
     }
@@ -70,6 +92,15 @@ mod tests {
         let tags = ["v1".parse().unwrap()].into();
         own.merge(Release { first: Some(10), last: 60, revoked_at: 70, tags, ..Release::default() });
         assert_eq!(own, Release { first: Some(10), last: 90, revoked_at: 70, ..Release::default() });
+    }
+
+    #[test]
+    fn a_namespace_keeps_a_digest_that_it_keeps_at_the_other_site() {
+        let mut own = Kept { ran_under_ms: Some(5), is_guess: true, used: 9, ..Kept::default() };
+        let theirs = Kept { after_revocation: 3, used: 7, ..Kept::default() };
+        assert!(theirs.is_final() && !own.is_final());
+        own.merge(theirs.clone());
+        assert_eq!(own, Kept { used: 9, ..theirs });
     }
 
     #[test]

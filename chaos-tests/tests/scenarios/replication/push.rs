@@ -267,3 +267,73 @@ async fn a_secondary_pushes_nothing_until_it_has_caught_up() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn neither_a_failed_tag_nor_one_404_makes_a_rule_overwrite_what_others_have_pushed() {
+    scenario("replication-push-others", LIMIT, async {
+        let (partner, link) = (TestCluster::start(Plan::of(1)).await?, FaultProxy::start().await?);
+        link.forward_to([partner.cluster.nodes[0].client.clone()]);
+        let mut fixture = TestCluster::start(Plan::of(1).config(&remote(&link.address))).await?;
+        link.inject(Fault::Status(400), "PUT /v2/app/manifests/rejected", usize::MAX);
+        fixture.push("app", "rejected").await?;
+        let (image, signature) = (fixture.push("app", "latest").await?, Image::random(&[100]));
+        let tag = signature_tag(&image.digest);
+        signature.push(&fixture.nodes[0], "app", &tag).await?;
+        set_rule(&fixture, "").await?;
+        next_pass(&fixture).await?;
+        partner.pulls("app", "latest", &image).await?;
+
+        let countersigned = Image::of([&signature.blobs[..], &Image::random(&[100]).blobs[1..]].concat());
+        countersigned.push(&partner.nodes[0], "app", &tag).await?;
+        let newer = partner.push("app", "latest").await?;
+        fixture.cluster.nodes[0].kill();
+        link.inject(Fault::Status(404), &format!("GET /v2/app/manifests/{tag}"), 1);
+        fixture.cluster.start_all().await?;
+        fixture.until_rule(WAIT_LIMIT, |rule| rule["failed"] == 2 && rule["waiting"] == 0).await?;
+        partner.pulls("app", "latest", &newer).await?;
+        partner.pulls("app", &tag, &countersigned).await?;
+
+        let own = fixture.push("app", "latest").await?;
+        until("the tag moves", WAIT_LIMIT, async || {
+            partner.pulls("app", "latest", &own).await.map(|()| true)
+        })
+        .await?;
+        partner.done()?;
+        fixture.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_is_not_pushed_back_over_its_source() {
+    scenario("replication-push-back", LIMIT, async {
+        let partner = TestCluster::start(Plan::of(1)).await?;
+        let fixture =
+            TestCluster::start(Plan::of(1).config(&remote(&partner.cluster.nodes[0].client))).await?;
+        let (old, fetch) = (
+            partner.push("base", "latest").await?,
+            "fetch: { mode: copy, from: old, repos: [base], every: 1h }",
+        );
+        fixture.set_policy(0, "replication", &format!("rules:\n  {fetch}")).await?;
+        until("the tag is copied", WAIT_LIMIT, async || {
+            fixture.pulls("base", "latest", &old).await.map(|()| true)
+        })
+        .await?;
+        let own = fixture.push("base", "patched").await?;
+        let rules = |paused| {
+            format!(
+                "rules:\n  move: {{ mode: copy, to: old, paused: {paused} }}\n  {}",
+                fetch.replace("every: 1h", "paused: true")
+            )
+        };
+        fixture.set_policy(0, "replication", &rules(true)).await?;
+        let new = partner.push("base", "latest").await?;
+        fixture.set_policy(0, "replication", &rules(false)).await?;
+        fixture.expect_exit(0, "replication finish move").await?;
+        partner.pulls("base", "latest", &new).await?;
+        partner.pulls("base", "patched", &own).await?;
+        partner.done()?;
+        fixture.done()
+    })
+    .await;
+}

@@ -127,7 +127,8 @@ async fn a_secondary_rejects_changes_of_its_images_but_caches_scans_and_purges()
         berlin.pulls("f/example.test/base", "v1", &cached).await?;
         submit(node, ("scanned", scanned.digest), &[finding("CVE-A", "high", "title")], 1).await?;
         berlin.expect_output(0, "scan image scanned:v1", "CVE-A").await?;
-        berlin.expect_exit(0, "delete app:leaked --purge").await?;
+        berlin.expect_output(1, "delete app:leaked --purge", "purge app@DIGEST").await?;
+        berlin.expect_exit(0, &format!("delete app@{} --purge", leaked.digest)).await?;
         let status = berlin.catch_up("follow").await?;
         ensure!(status["warnings"].to_string().contains("has purged"), "{status}");
         berlin.lacks("app", &leaked.digest.to_string()).await?;

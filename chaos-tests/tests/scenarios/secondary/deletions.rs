@@ -137,3 +137,58 @@ async fn the_lag_waits_for_the_deletion_of_an_image_whose_tag_moves_during_the_p
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deletions_do_not_wait_for_images_that_a_full_disk_keeps_out() {
+    scenario("secondary-full-disk", LIMIT, async {
+        let (_network, [paris, mut berlin]) = Network::with_sites([1, 1], "").await?;
+        let old = paris.push("app", "v1").await?;
+        berlin.follow("").await?;
+        berlin.cluster.nodes[0].kill();
+        berlin.cluster.nodes[0].env.push(("TROW_REMOTE_PARIS_MIN_FREE".to_owned(), "99%".to_owned()));
+        berlin.cluster.start_all().await?;
+        paris.push("app", "v2").await?;
+        berlin.until_status("follow", |rule| rule["waiting"] == 2).await?;
+        paris.expect_exit(0, &format!("delete app@{}", old.digest)).await?;
+        until("the image is deleted", WAIT_LIMIT, async || Ok(berlin.inventory().await?.is_empty())).await?;
+        ensure!(berlin.status("follow").await?["problem"].to_string().contains("free space"));
+        done([paris, berlin])
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tag_that_moves_to_an_image_that_was_purged_here_is_deleted() {
+    scenario("secondary-stranded-tag", LIMIT, async {
+        let (_network, [paris, berlin]) = Network::with_sites([1, 1], "").await?;
+        let (_, purged) = (paris.push("app", "latest").await?, paris.push("app", "v2").await?);
+        berlin.follow("").await?;
+        berlin.expect_exit(0, &format!("delete app@{} --purge", purged.digest)).await?;
+        paris.expect_exit(0, "tag add app:v2 app:latest").await?;
+        berlin.catch_up("follow").await?;
+        berlin.lacks("app", "latest").await?;
+        done([paris, berlin])
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rejoining_lists_the_deletions_and_revocations_that_it_undoes_even_at_a_site_without_images() {
+    scenario("secondary-rejoin-undoes", LIMIT, async {
+        let (_network, [paris, berlin]) = Network::with_sites([1, 1], "").await?;
+        let leaked = paris.push("app", "leaked").await?;
+        paris.expect_exit(0, "robot create ci --expires 1d").await?;
+        berlin.follow("").await?;
+        berlin.expect_exit(0, "replication promote follow").await?;
+        for command in ["delete app --purge", "robot delete ci"] {
+            paris.expect_exit(0, command).await?;
+        }
+        paris.set_secondary("rejoin", "").await?;
+        let listed = paris.expect_exit(1, "replication approve rejoin").await?;
+        for name in ["app:leaked", &format!("app@{}", leaked.digest), "robot+ci"] {
+            ensure!(listed.contains(&format!("{name}: added")), "{listed}");
+        }
+        done([paris, berlin])
+    })
+    .await;
+}

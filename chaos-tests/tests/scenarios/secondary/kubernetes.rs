@@ -93,6 +93,7 @@ async fn an_account_that_the_chart_has_deleted_does_not_return_as_a_copy() {
 
         // Another account of the same name is copied.
         declare(0, &[REPLICA]).await?;
+        berlin.catch_up("follow").await?;
         let created = paris.json("robot create ci --expires 1d").await?;
         berlin.catch_up("follow").await?;
         ensure!(pulls(&berlin, created["secret"].as_str().context("a secret")?).await?);
@@ -162,7 +163,7 @@ async fn an_image_that_a_workload_uses_here_is_kept_with_its_parts() {
         let spec = json!({ "containers": [{ "name": "main", "image": "trow.test/app:v1" }] });
         let status = json!({ "containerStatuses": [{ "name": "main", "imageID": format!("trow.test/app@{digest}") }] });
         api.put("/api/v1/pods/web", json!({ "metadata": { "name": "web" }, "spec": spec, "status": status }));
-        let is_protected = async || Ok(berlin.expect_exit(1, "delete app:v1 --purge --dry-run").await?.contains("is used by"));
+        let is_protected = async || Ok(berlin.expect_exit(1, &format!("delete app@{digest} --purge --dry-run")).await?.contains("is used by"));
         until("the workload is recorded", WAIT_LIMIT, is_protected).await?;
 
         paris.expect_exit(0, "delete app").await?;

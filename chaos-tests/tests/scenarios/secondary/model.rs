@@ -64,6 +64,8 @@ impl Run {
     async fn step(&mut self, step: usize) -> Result<()> {
         // Every run has each change of role.
         let choice = match step {
+            // It also has the response that is most easily taken for a deletion.
+            8 | 23 => return self.corrupt(Fault::Status(404), "inventory?").await,
             15 => 18,
             30 => 19,
             _ => self.rng.random_range(0..20),
@@ -150,6 +152,10 @@ impl Run {
         ];
         let (fault, path) =
             (faults.choose(&mut self.rng).unwrap().clone(), *PATHS.choose(&mut self.rng).unwrap());
+        self.corrupt(fault, path).await
+    }
+
+    async fn corrupt(&mut self, fault: Fault, path: &str) -> Result<()> {
         eprintln!("{fault:?} for {path}");
         self.sites[0].link.heal();
         self.sites[0].link.inject(fault, path, 1);

@@ -54,6 +54,7 @@ data:
   trow.toml: |
     [auth]
       anonymous_pull = true
+      extra_realms = ["https://paris.registry.example.com/v2/token"]
       htpasswd = "/config/htpasswd"
       realm = "https://registry.example.com/v2/token"
 
@@ -76,7 +77,7 @@ data:
       running = true
 
     [server]
-      hostnames = ["trow.internal", "registry.example.com"]
+      hostnames = ["trow.internal", "registry.example.com", "paris.registry.example.com"]
       listen = "0.0.0.0:5000"
       stop_within = "10m"
 
@@ -93,7 +94,7 @@ data:
       - name: trow
         apiVersion: credentialprovider.kubelet.k8s.io/v1
         args: [credential-provider]
-        matchImages: ["trow.internal","registry.example.com"]
+        matchImages: ["trow.internal","registry.example.com","paris.registry.example.com"]
         defaultCacheDuration: 0s
         tokenAttributes:
           serviceAccountTokenAudience: "trow"
@@ -572,6 +573,7 @@ spec:
         trow.io/settings: |
           [auth]
             anonymous_pull = true
+            extra_realms = ["https://paris.registry.example.com/v2/token"]
             htpasswd = "/config/htpasswd"
             realm = "https://registry.example.com/v2/token"
           [cache]
@@ -588,7 +590,7 @@ spec:
           [retention]
             running = true
           [server]
-            hostnames = ["trow.internal", "registry.example.com"]
+            hostnames = ["trow.internal", "registry.example.com", "paris.registry.example.com"]
             listen = "0.0.0.0:5000"
             stop_within = "10m"
           [webhook]
@@ -743,9 +745,19 @@ spec:
   ingressClassName: nginx
   tls:
     - secretName: registry-tls
-      hosts: [registry.example.com]
+      hosts: [registry.example.com, paris.registry.example.com]
   rules:
     - host: registry.example.com
+      http:
+        paths:
+          - path: /
+            pathType: Prefix
+            backend:
+              service:
+                name: trow
+                port:
+                  number: 80
+    - host: paris.registry.example.com
       http:
         paths:
           - path: /
@@ -871,6 +883,7 @@ spec:
         trow.io/settings: |
           [auth]
             anonymous_pull = true
+            extra_realms = ["https://paris.registry.example.com/v2/token"]
             htpasswd = "/config/htpasswd"
             realm = "https://registry.example.com/v2/token"
           [cache]
@@ -887,7 +900,7 @@ spec:
           [retention]
             running = true
           [server]
-            hostnames = ["trow.internal", "registry.example.com"]
+            hostnames = ["trow.internal", "registry.example.com", "paris.registry.example.com"]
             listen = "0.0.0.0:5000"
             stop_within = "10m"
           [webhook]

@@ -9,7 +9,7 @@ use trow_api_oci::records::{Record, Stored, UnknownFields};
 use trow_api_oci::trust_roots::StoredRoot;
 use trow_api_policy::declaration::{CHART, ObjectName, PolicyName, normalized};
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{Digest, RecordChange, RecordClass, RecordKind, RecordName, Robot};
+use trow_raft_types::{Digest, RecordChange, RecordClass, RecordKind, RecordName};
 
 use super::manual::Override;
 use crate::error::AdminError;
@@ -29,10 +29,10 @@ pub(crate) struct Owner {
     /// The digests of the policies that it applied before, oldest first.
     pub(super) earlier: Vec<Digest>,
     pub(super) overridden: Option<Override>,
-    /// The hash of the secret of a robot account that the chart has deleted at a secondary. Until the primary is synced
-    /// too, it still has the account, which must not return as a copy.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) pruned_secret: Option<[u8; 32]>,
+    /// Whether the chart has deleted the object at a secondary. Until the primary is synced too, it still has the
+    /// object, which must not return as a copy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_pruned: bool,
     #[serde(flatten)]
     pub(super) unknown: UnknownFields,
 }
@@ -62,13 +62,6 @@ impl Owner {
     /// Returns whether the source still declares the object. The chart does so only while it is locked.
     pub(crate) fn is_active(&self) -> bool {
         self.is_locked || self.source != CHART
-    }
-
-    /// Returns whether this site's chart has deleted this robot account.
-    pub(crate) fn has_pruned(view: &View, name: &str, robot: &Robot) -> Result<bool, StateError> {
-        let owner = Owner::get(view, &ObjectName::Robot(name.to_owned()).to_string())?;
-        let pruned = owner.and_then(|owner| owner.value.pruned_secret);
-        Ok(robot.previous.iter().chain([&robot.secret]).any(|secret| Some(secret.hash) == pruned))
     }
 
     /// Returns the change that keeps the source of an object that is stored again at `created_at`, if it has one.

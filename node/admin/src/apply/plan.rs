@@ -219,6 +219,7 @@ impl Planner {
             if let Some(selected) = select(&name)
                 && Owner::of(&self.view, &name)?.is_some()
             {
+                self.remember_pruned(&name)?;
                 found.push((name, selected));
             }
         }
@@ -247,16 +248,14 @@ impl Planner {
         Ok(names)
     }
 
-    /// Keeps a secondary from copying a robot account that its chart deletes.
-    pub(super) fn remember_pruned(&mut self, name: &str) -> Result<(), StateError> {
-        if !self.input.declaration.is_chart() || !self.view.is_secondary()? {
+    /// Keeps a secondary from copying an object that its chart deletes.
+    fn remember_pruned(&mut self, object: &ObjectName) -> Result<(), StateError> {
+        if !self.input.declaration.is_chart() || !is_shared_object(object) || !self.view.is_secondary()? {
             return Ok(());
         }
-        let object = ObjectName::Robot(name.to_owned());
         let Stored { revision, value } = Owner::get(&self.view, &object.to_string())?.unwrap_or_default();
-        let pruned_secret = self.view.robot(name)?.map(|row| row.robot.secret.hash);
-        let owner = Owner { is_locked: false, pruned_secret, ..value };
-        self.keep(&object);
+        let owner = Owner { is_locked: false, is_pruned: true, ..value };
+        self.keep(object);
         self.step(Phase::Claim, Step::Records(vec![owner.put(&object.to_string(), revision)], None));
         Ok(())
     }
@@ -265,7 +264,7 @@ impl Planner {
         let is_secondary = self.view.is_secondary()?;
         for name in self.unclaimed()? {
             let owner = Owner::get(&self.view, &name.to_string())?;
-            if is_secondary && owner.is_some_and(|owner| owner.value.pruned_secret.is_some()) {
+            if is_secondary && owner.is_some_and(|owner| owner.value.is_pruned) {
                 continue;
             }
             if matches!(name, ObjectName::Policy(_)) {

@@ -9,7 +9,7 @@ use trow_api_admin::endpoints::repository::{RestoreDeletedImage, may_restore};
 use trow_api_admin::types::images::{ImageChanges, ImagePurgeResponse, TagHistoryEntry};
 use trow_api_admin::types::target::Target;
 use trow_api_policy::access::Verb;
-use trow_raft_types::{RepoKind, RepoName};
+use trow_raft_types::{Reference, RepoKind, RepoName};
 
 use super::{BrowseError, Repositories, Viewer, image, quotas, serve};
 use crate::error::AdminError;
@@ -77,6 +77,16 @@ fn check_writable<E>(request: &Request<E, Repositories>, repo: &RepoName) -> Res
 pub(crate) async fn purge(r: Request<PurgeImages, Repositories>) -> Result<ImagePurgeResponse, AdminError> {
     let query = r.parameters()?;
     let (reference, layer) = (query.image.reference.as_ref(), query.layer.as_ref());
+    if matches!(reference, Some(Reference::Tag(_)))
+        && query.image.repo.kind() == RepoKind::Local
+        && r.metadata.local().is_secondary()?
+    {
+        return Err(AdminError::Conflict(format!(
+            "this site is a secondary, where the tag may already name the replacement: purge {}@DIGEST, with the \
+             digest that the purge at the primary has printed",
+            query.image.repo
+        )));
+    }
     r.state.replication.check_purge(&query.image.repo, reference, layer).await?;
     // A purge of named content is recorded, so a rule cannot undo it.
     if !query.dry_run && reference.is_none() && layer.is_none() {

@@ -9,6 +9,7 @@ use futures::{StreamExt as _, stream};
 use trow_api_oci::auth::sso_user::SsoUser;
 use trow_api_policy::declaration::PolicyName;
 use trow_api_policy::image_policy::Policy;
+use trow_raft_types::limits::RECORD_CHANGES_MAX;
 use trow_raft_types::{Command, RecordAudit, RecordName, Robot, clock};
 use trow_replication::{CopyError, Primary};
 
@@ -42,8 +43,9 @@ impl Site {
         let (actor, mut failures) = (&primary.actor(), Vec::new());
         let mut is_access_outdated = false;
         for (phase, mut changes) in phases(plan.changes) {
-            // The outdated policy could grant a new account anything.
-            changes.retain(|change| !(is_access_outdated && change.old.is_none() && change.is_account()));
+            if is_access_outdated {
+                changes = changes.into_iter().filter_map(Change::without_gains).collect();
+            }
             let results =
                 stream::iter(changes).map(|change| async move { self.commit(primary, change).await });
             let errors: Vec<_> =
@@ -54,6 +56,13 @@ impl Site {
                 failures.extend(
                     disable::reject_disabled_secrets(self.metadata(), actor).await.map_err(local).err(),
                 );
+            }
+        }
+        for changes in plan.releases.chunks(RECORD_CHANGES_MAX) {
+            // This is rejected if the chart has declared an object again, and the next pass releases the others.
+            let command = Command::ChangeRecords { changes: changes.to_vec(), audit: None };
+            if let Err(cause) = commit(self.metadata(), actor, command).await {
+                tracing::debug!(%cause, "failed to release deleted objects");
             }
         }
         failures.extend(plan.unknown.first().map(|kind| {
@@ -185,10 +194,17 @@ fn phases(changes: Vec<Change>) -> BTreeMap<Phase, Vec<Change>> {
 }
 
 impl Change {
-    fn is_account(&self) -> bool {
-        matches!(self.key.typed(), Kind::Robot)
-            || self.key.is(RecordName::ScopedRobot)
-            || self.key.is(RecordName::SsoUser)
+    /// Returns what is safe under an outdated access policy, which could grant anything to a new account or a new
+    /// member of a group. A user's other changes are part of the [reduced](Self::reduced) one.
+    fn without_gains(self) -> Option<Change> {
+        if !matches!(self.key.typed(), Kind::Robot) {
+            let is_account = self.key.is(RecordName::ScopedRobot) || self.key.is(RecordName::SsoUser);
+            return (!is_account).then_some(self);
+        }
+        let [old, new] = self.robots();
+        let (old, mut new) = (old?, new?);
+        new.groups.retain(|group| old.groups.contains(group));
+        (new != old).then(|| Change { new: Some(new.to_bytes().into()), ..self })
     }
 
     /// Returns the change to an account that has only what it has both before and after.
@@ -249,7 +265,9 @@ mod tests {
             let [_, new] = change.robots();
             format!("{} {}", change.key.name(), new.map(|robot| robot.groups.concat()).unwrap_or_default())
         };
-        let steps: Vec<_> = phases(changes).into_values().flatten().map(step).collect();
+        let steps: Vec<_> = phases(changes.clone()).into_values().flatten().map(step).collect();
         assert_eq!(steps, ["moved b", "removed ", "access ", "moved bc", "new a"]);
+        let stalled = changes.into_iter().take(2).filter_map(Change::without_gains);
+        assert_eq!(Vec::from_iter(stalled.map(step)), ["moved b"]);
     }
 }

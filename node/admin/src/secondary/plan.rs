@@ -1,6 +1,6 @@
 //! Compares the policies and accounts of both sites.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -8,13 +8,14 @@ use serde::de::DeserializeOwned;
 use trow_api_admin::audit::record::kind;
 use trow_api_admin::endpoints::secondary::{GetSharedValue, ListShared};
 use trow_api_oci::auth::sso_user::SsoUser;
+use trow_api_oci::records::{Record as _, Stored};
 use trow_api_oci::trust_roots::StoredRoot;
 use trow_api_policy::access::ROBOT_PREFIX;
-use trow_api_policy::declaration::{PolicyName, normalized};
+use trow_api_policy::declaration::{ObjectName, PolicyName, normalized};
 use trow_kubernetes::Origin;
 use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{Digest, RecordName, Robot};
+use trow_raft_types::{Digest, RecordChange, RecordName, Robot};
 use trow_replication::{CopyError, Primary};
 
 use super::Site;
@@ -33,6 +34,8 @@ pub(super) struct Plan {
     pub(super) changes: Vec<Change>,
     /// The kinds that only the primary's version knows.
     pub(super) unknown: BTreeSet<String>,
+    /// Removes the records of the objects that this site's chart has deleted, and the primary's no longer declares.
+    pub(super) releases: Vec<RecordChange>,
     notes: Vec<String>,
 }
 
@@ -83,7 +86,13 @@ impl Site {
         let has_object = values.keys().any(is_image_policy)
             && matches!((self.applier.image_policy.source)().await, Origin::Object { .. });
         let view = self.metadata().local();
-        let mut plan = blocking(move || compare(&view, values, has_object)).await?;
+        let compare = move || {
+            Ok::<_, StateError>(Plan {
+                releases: releases(&view, &theirs)?,
+                ..compare(&view, values, has_object)?
+            })
+        };
+        let mut plan = blocking(compare).await?;
         notes.append(&mut plan.notes);
         Ok(Plan { unknown, ..plan })
     }
@@ -94,6 +103,8 @@ impl Site {
         primary: &Primary,
         keys: Vec<(Key, Digest)>,
     ) -> Result<BTreeMap<Key, Option<Bytes>>, CopyError> {
+        let wanted: HashSet<Digest> = keys.iter().map(|(_, hash)| *hash).collect();
+        self.values.lock().retain(|hash, _| wanted.contains(hash));
         let fetch = |(key, hash): (Key, Digest)| async move {
             if let Some(value) = self.values.lock().get(&hash) {
                 return Ok((key, Some(value.clone())));
@@ -106,14 +117,28 @@ impl Site {
                 }
                 None => None,
             };
+            // If another request fails, the next pass continues from here.
+            self.values.lock().extend(value.clone().map(|value: Bytes| (Digest::sha256(&value), value)));
             Ok::<_, CopyError>((key, value))
         };
-        let values: BTreeMap<Key, Option<Bytes>> =
-            stream::iter(keys).map(fetch).buffer_unordered(REQUESTS).try_collect().await?;
-        *self.values.lock() =
-            HashMap::from_iter(values.values().flatten().map(|value| (Digest::sha256(value), value.clone())));
-        Ok(values)
+        stream::iter(keys).map(fetch).buffer_unordered(REQUESTS).try_collect().await
     }
+}
+
+fn releases(view: &View, theirs: &BTreeMap<Key, Digest>) -> Result<Vec<RecordChange>, StateError> {
+    let mut changes = Vec::new();
+    Owner::scan(view, |key, Stored { revision, value }| {
+        let object = match key.parse() {
+            Ok(ObjectName::Robot(name)) if value.is_pruned => Key::robot(&name),
+            Ok(ObjectName::TrustRoot(name)) if value.is_pruned => Key::record(StoredRoot::KIND, &name),
+            _ => return,
+        };
+        // The primary lists the source of an object unless that is its chart.
+        let is_declared =
+            theirs.contains_key(&object) && !theirs.contains_key(&Key::record(Owner::KIND, key));
+        changes.extend((!is_declared).then(|| Owner::KIND.change(key, revision, None)));
+    })?;
+    Ok(changes)
 }
 
 /// Decides about each of the primary's `values` that differs. `has_object` is whether an `ImagePolicy` exists here.
@@ -141,19 +166,15 @@ fn compare(view: &View, values: BTreeMap<Key, Option<Bytes>>, has_object: bool) 
                 continue;
             }
             let name = change.description().filter(|_| !change.has_same_effect()).map(|it| it.name);
-            plan.notes.extend(
-                name.map(|name| format!("{name} is declared at this site, and differs from the primary's")),
-            );
+            plan.notes.extend(name.map(|name| match change.old {
+                Some(_) => format!("{name} is declared at this site, and differs from the primary's"),
+                None => {
+                    format!("{name} was removed from this site's values, but still exists at the primary")
+                }
+            }));
             continue;
         }
         if let Some(theirs) = theirs {
-            if change.old.is_none() && Owner::has_pruned(view, key.name(), &theirs)? {
-                plan.notes.push(format!(
-                    "{ROBOT_PREFIX}{} was removed from this site's values, but still exists at the primary",
-                    key.name()
-                ));
-                continue;
-            }
             let mut robot = theirs.clone();
             keep_disabled(view, &mut robot)?;
             if robot != theirs {

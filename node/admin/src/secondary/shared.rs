@@ -101,10 +101,11 @@ impl Key {
         }
     }
 
-    /// Returns whether this site's chart declares the object, which makes it this site's own.
+    /// Returns whether this site's chart declares the object or has deleted it, which makes it this site's own.
     pub(super) fn is_declared_here(&self, view: &View) -> Result<bool, StateError> {
         let Some(object) = self.object() else { return Ok(false) };
-        Ok(Owner::get(view, &object.to_string())?.is_some_and(|owner| owner.value.is_locked))
+        Ok(Owner::get(view, &object.to_string())?
+            .is_some_and(|owner| owner.value.is_locked || owner.value.is_pruned))
     }
 
     pub(super) fn read(&self, view: &View) -> Result<Current, StateError> {
@@ -165,7 +166,8 @@ mod tests {
     #[test]
     fn exactly_the_shared_kinds_of_record_can_be_read() {
         for name in RecordName::ALL {
-            let is_release_age = matches!(name, RecordName::Release | RecordName::ReleaseTag);
+            let is_release_age =
+                matches!(name, RecordName::Release | RecordName::ReleaseKept | RecordName::ReleaseTag);
             let is_listed = name.sharing() != Sharing::Local && !is_release_age;
             assert_eq!(Key::parse(name.as_str(), "a").is_some(), is_listed, "{name:?}");
         }

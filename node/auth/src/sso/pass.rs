@@ -229,7 +229,10 @@ impl Sso {
                     Ok(())
                 })?;
             }
-            changes.truncate(if view.is_secondary()? { RECORD_CHANGES_MAX } else { 0 });
+            // A switchover can be given up until the rule is approved.
+            let rule = view.secondary_rule()?;
+            let is_following = rule.map(|(_, row)| view.is_held(&row)).transpose()? == Some(false);
+            changes.truncate(if is_following { RECORD_CHANGES_MAX } else { 0 });
             Ok::<_, UpdateError>(Update { result: changes.is_empty(), changes, audit: None })
         };
         while !records::update(self.metadata(), SYSTEM, plan).await?.0 {}

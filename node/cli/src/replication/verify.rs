@@ -58,7 +58,7 @@ pub(super) fn finish(rule: &str, force: bool, is_secondary: bool, common: &Commo
             report = compare(&client, rule, String::new()).await.map_err(with_outcome(UNFINISHED))?;
         }
         if report.complete != Some(false) {
-            client.call(FinishRule { rule: rule.to_owned(), revision }).await?;
+            commit_finish(&client, rule, revision).await?;
             (report.finished, report.is_secondary) = (true, is_secondary);
         }
         Ok(report)
@@ -67,6 +67,27 @@ pub(super) fn finish(rule: &str, force: bool, is_secondary: bool, common: &Commo
         common,
         &format!("\n{UNFINISHED} Fix these and run the command again, or give them up with --force."),
     )
+}
+
+/// Ends the rule. If the response is lost, the status tells whether that has happened.
+async fn commit_finish(client: &Client, rule: &str, revision: Option<u64>) -> Result<(), Failure> {
+    let Err(failure) = client.call(FinishRule { rule: rule.to_owned(), revision }).await else {
+        return Ok(());
+    };
+    let failure = Failure::from(failure);
+    // Without a verification, the rule may have been finished before.
+    if revision.is_none() {
+        return Err(failure);
+    }
+    match with_retries(async || Ok(client.call(GetReplicationStatus { rule: Some(rule.to_owned()) }).await?))
+        .await
+    {
+        Ok(status) if status.rules.first().is_some_and(|rule| rule.phase == Phase::Finished) => Ok(()),
+        Ok(status) if !status.stale && !matches!(failure, Failure::Unavailable(_)) => Err(failure),
+        _ => Err(with_outcome("The rule may be finished nevertheless: check `trow replication status`.")(
+            failure,
+        )),
+    }
 }
 
 /// Waits until the requested pass is complete and nothing is waiting. Returns the revision of the policy.

@@ -7,6 +7,8 @@ use trow_api_spec::image::attachment::{Subject, cosign_tags};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Reference, RepoKind, RepoName, Tag};
 
+use crate::rule::RuleHandle;
+
 /// Returns the repositories that the rule selects.
 pub(super) fn repositories(view: &View, rule: &Rule) -> Result<Vec<RepoName>, StateError> {
     let mut names = view.repos(None, usize::MAX)?;
@@ -25,7 +27,8 @@ pub(super) struct Selection {
     pub(super) unusual_tags: UnusualTags,
 }
 
-pub(super) fn of(view: &View, rule: &Rule, repo: &RepoName) -> Result<Selection, StateError> {
+pub(super) fn of(view: &View, handle: &RuleHandle, repo: &RepoName) -> Result<Selection, StateError> {
+    let rule = &handle.rule;
     if !rule.selects(repo.as_str()) {
         return Ok(Selection::default());
     }
@@ -47,6 +50,17 @@ pub(super) fn of(view: &View, rule: &Rule, repo: &RepoName) -> Result<Selection,
     }
     let images: Vec<Digest> = found.values().copied().collect();
     found.extend(attachments(view, repo, &unusual_tags, images)?);
+    // A copy must not be pushed back over its source, which may have moved on.
+    let name = rule.local_name(repo.as_str());
+    let is_source =
+        |other: &&Rule| name.is_some() && other.remote == rule.remote && other.source_name(repo) == name;
+    for other in handle.policy.rules.iter().filter(is_source) {
+        let Some(record) = view.rule(&other.name)?.map(|row| row.record()) else { continue };
+        for (reference, digest) in std::mem::take(&mut found) {
+            let is_copy = view.local_state(&record, repo, &reference)?.seen == Some(digest);
+            found.extend((!is_copy).then_some((reference, digest)));
+        }
+    }
     Ok(Selection { references: found, unusual_tags })
 }
 

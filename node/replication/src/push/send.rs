@@ -23,10 +23,11 @@ use super::signatures::{self, Overlap};
 use super::{Outcome, Pusher, selection};
 use crate::context::DOWNLOADS;
 use crate::error::CopyError;
-use crate::repository::{DEPTH_MAX, Repo, twice};
+use crate::repository::{DEPTH_MAX, Repo};
 
 /// The number of bytes that are sent at a time. More would make a slow upload look idle.
 const PIECE: usize = 16 << 10;
+const MOVED: &str = "the tag has moved at the remote since it was pushed";
 
 impl Pusher {
     /// Handles a queued reference, and removes its row.
@@ -104,9 +105,9 @@ impl Pusher {
             return Ok(false);
         }
         match signatures::compare(repo, tag, &digest).await? {
-            Overlap::Replaceable if self.is_moved_there(repo, tag).await? => {
+            Overlap::Replaceable if self.is_moved_there(repo, tag, digest).await? => {
                 return Err(CopyError::Rejected(format!(
-                    "the tag has moved at the remote since it was pushed: to overwrite it, run `trow replication run {}`",
+                    "{MOVED}: to overwrite it, run `trow replication run {}`",
                     self.rule.rule.name
                 )));
             }
@@ -126,14 +127,25 @@ impl Pusher {
     }
 
     /// Returns whether someone else, such as a promoted site, has set a tag that differs at the remote.
-    async fn is_moved_there(&self, repo: &Repo, reference: &Reference) -> Result<bool, CopyError> {
-        let (Reference::Tag(tag), pushed_at) = (reference, self.rule.row()?.last_complete_pass()) else {
-            return Ok(false);
-        };
+    async fn is_moved_there(
+        &self,
+        repo: &Repo,
+        reference: &Reference,
+        digest: Digest,
+    ) -> Result<bool, CopyError> {
+        let (Reference::Tag(tag), rule) = (reference, self.rule.row()?) else { return Ok(false) };
+        // A pass that ends with failures has pushed only the other tags.
+        let queued = repo.view().queued(self.rule.id, &repo.item(reference.clone()))?;
+        let has_failed = queued.is_some_and(|row| !row.reason.is_empty() && !row.reason.contains(MOVED));
+        let pushed_at = if has_failed { rule.last_complete_pass() } else { rule.caught_up_at };
         let was_pushed = repo.view().tag(&repo.local, tag)?.is_some_and(|row| row.at < pushed_at);
         Ok(was_pushed
             && self.requested_at.load(Ordering::Relaxed) <= pushed_at
-            && repo.remote()?.resolve(&repo.source, reference).await?.is_some())
+            && repo
+                .remote()?
+                .resolve(&repo.source, reference)
+                .await?
+                .is_some_and(|found| found.digest != digest))
     }
 
     async fn referrer(&self, repo: &Repo, digest: Digest) -> Result<(), CopyError> {
@@ -282,12 +294,8 @@ async fn add_to_referrers_tag(
             "the tag {tag} at the remote is no index, so the referrer cannot be listed"
         ))
     };
-    // A new index would hide the remote's own referrers, so one 404 is not enough.
-    let mut index = match twice(|| async { Ok(remote.manifest(&repo.source, &tag).await?) }).await? {
-        Some(index) => serde_json::from_slice(&index.bytes).map_err(|_| invalid())?,
-        None if remote.manifest(&repo.source, &Reference::Digest(*subject)).await?.is_none() => {
-            return Err(CopyError::Broken(format!("the remote does not serve the subject {subject}")));
-        }
+    let mut index = match signatures::shared_tag(repo, &tag, subject).await? {
+        Some(index) => serde_json::from_slice(&index).map_err(|_| invalid())?,
         None => json!({ "schemaVersion": 2, "mediaType": INDEX, "manifests": [] }),
     };
     let entries = index.get_mut("manifests").and_then(Value::as_array_mut).ok_or_else(invalid)?;

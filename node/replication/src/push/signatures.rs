@@ -1,9 +1,9 @@
 //! Keeps the signatures that were added at the remote. cosign stores all signatures of an image under one tag.
 
+use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::Value;
 use trow_api_spec::image::attachment::Subject;
-use trow_cache::upstream::UpstreamError;
 use trow_raft_types::{Digest, Reference};
 
 use crate::error::CopyError;
@@ -25,16 +25,30 @@ struct Signatures {
     layers: Vec<Value>,
 }
 
+/// Reads a tag that others add to at the remote. Replacing it would lose their additions, so it counts as absent only
+/// after a 404 both before and after the remote has served the manifest `pushed`.
+pub(super) async fn shared_tag(
+    repo: &Repo,
+    tag: &Reference,
+    pushed: &Digest,
+) -> Result<Option<Bytes>, CopyError> {
+    let remote = repo.remote()?;
+    if let Some(found) = remote.manifest(&repo.source, tag).await? {
+        return Ok(Some(found.bytes));
+    }
+    if remote.manifest(&repo.source, &Reference::Digest(*pushed)).await?.is_none() {
+        return Err(CopyError::Broken(format!(
+            "the remote has accepted the manifest {pushed}, but does not serve it"
+        )));
+    }
+    Ok(remote.manifest(&repo.source, tag).await?.map(|found| found.bytes))
+}
+
 pub(super) async fn compare(repo: &Repo, tag: &Reference, digest: &Digest) -> Result<Overlap, CopyError> {
     if !matches!(tag, Reference::Tag(tag) if Subject::of_tag(tag, digest).is_some()) {
         return Ok(Overlap::Replaceable);
     }
-    let theirs = match repo.remote()?.manifest(&repo.source, tag).await {
-        Ok(Some(theirs)) => theirs.bytes,
-        // Many registries deny access to a repository that does not exist yet.
-        Ok(None) | Err(UpstreamError::Denied(_)) => return Ok(Overlap::Replaceable),
-        Err(other) => return Err(other.into()),
-    };
+    let Some(theirs) = shared_tag(repo, tag, digest).await? else { return Ok(Overlap::Replaceable) };
     let (view, found) = (repo.view(), Digest::sha256(&theirs));
     if view.manifest(&repo.local, &found)?.is_some() || view.deleted(&repo.local, &found)?.is_some() {
         return Ok(Overlap::Replaceable);

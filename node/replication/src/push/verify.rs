@@ -35,9 +35,8 @@ async fn check_all(verification: &Verification) -> Result<(), CopyError> {
             }
         };
         let (reader, found) = (repo.clone(), Mutex::default());
-        let selected = blocking(move || selection::of(&reader.view(), &reader.rule.rule, &reader.local))
-            .await?
-            .references;
+        let selected =
+            blocking(move || selection::of(&reader.view(), &reader.rule, &reader.local)).await?.references;
         is_empty &= selected.is_empty();
         let (repo, found) = (&repo, &found);
         let check = |(reference, digest): (Reference, Digest)| async move {

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use trow_api_admin::text::pluralize;
 use trow_api_admin::types::secondary::{Loss, Losses, SiteRole};
+use trow_api_oci::records::Record as _;
 use trow_raft_consensus::blocking;
 use trow_raft_state::StateError;
 use trow_raft_types::replication::{PrimaryPosition, RuleStep, SecondaryStep};
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::inventory::{Entry, Inventory};
-use super::{Effect, Primary, SharedDifference, SharedState};
+use super::{Effect, Primary, SharedDifference, SharedState, acknowledgements};
 use crate::error::{CopyError, RequestError};
+use crate::finished::FinishedRule;
 use crate::repository::Repo;
 use crate::rule::RuleHandle;
 
@@ -64,8 +66,7 @@ pub(crate) async fn losses(
 ) -> Result<(Losses, PrimaryPosition), RequestError> {
     let primary = Primary::observed(rule.clone());
     let mut losses = differences(rule, &primary, lost_images).await?;
-    // A site that was in use may have revoked what the primary still has.
-    let was_in_use = rule.cx.metadata.local().next_repo("", None)?.is_some();
+    let was_in_use = was_in_use(rule)?;
     for SharedDifference { name, effect } in shared.differences(&primary, &mut Vec::new()).await? {
         let text = match effect {
             Effect::Added => "added, even if it was deleted here",
@@ -88,6 +89,15 @@ pub(crate) async fn losses(
     Ok((Losses { id, losses }, position))
 }
 
+/// Returns whether this site may have revoked what the primary still has: it has images, or has had a role before.
+fn was_in_use(rule: &RuleHandle) -> Result<bool, CopyError> {
+    let view = rule.cx.metadata.local();
+    Ok(view.next_repo("", None)?.is_some()
+        || !acknowledgements::all(&view)?.is_empty()
+        || view.record_summary(FinishedRule::KIND)?.count > 0
+        || rule.row()?.primary().is_some())
+}
+
 fn lost_images(repo: &Repo, own: &Inventory, theirs: &Inventory) -> Result<Vec<Loss>, StateError> {
     let lost = own.iter().filter(|(reference, entry)| theirs.digest(reference) != Some(entry.digest));
     let loss = |(reference, entry): (&Reference, Entry)| Loss {
@@ -98,7 +108,16 @@ fn lost_images(repo: &Repo, own: &Inventory, theirs: &Inventory) -> Result<Vec<L
             "deleted".to_owned()
         },
     };
-    Ok(lost.map(loss).collect())
+    let (view, mut losses) = (repo.view(), Vec::from_iter(lost.map(loss)));
+    let cluster = view.cluster()?;
+    for (reference, entry) in theirs.iter().filter(|(reference, _)| !own.has(reference)) {
+        let was_here = Some(entry.order.id) == cluster || view.deleted(&repo.local, &entry.digest)?.is_some();
+        losses.extend((was_here && !repo.is_purged(&entry.digest, 0)?).then(|| Loss {
+            name: repo.item(reference.clone()).to_string(),
+            effect: "added again, although it was deleted or purged here".to_owned(),
+        }));
+    }
+    Ok(losses)
 }
 
 /// Returns the step that starts a held rule. `discard` is the ID of the losses that the administrator has accepted.

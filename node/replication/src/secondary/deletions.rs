@@ -48,6 +48,14 @@ impl Extras {
         let view = repo.view();
         let had_queue = !view.queued_in(repo.rule.id, &repo.local, 1)?.is_empty();
         let own = Inventory::read(&view, &repo.local)?;
+        // A tag cannot follow the primary's to an image that was purged here, and must not stay on the earlier one.
+        let mut stranded = BTreeSet::new();
+        for (reference, entry) in
+            theirs.iter().filter(|(one, it)| own.digest(one).is_some_and(|own| own != it.digest))
+        {
+            stranded.extend(repo.is_purged(&entry.digest, 0)?.then_some(reference));
+        }
+        let is_wanted = |reference: &Reference| theirs.has(reference) && !stranded.contains(reference);
         let (mut in_use, mut still_tagged, mut attachments) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (reference, entry) in own.iter() {
             if matches!(reference, Reference::Tag(tag) if Subject::of_tag(tag, &entry.digest).is_some())
@@ -55,7 +63,7 @@ impl Extras {
             {
                 attachments.extend([reference.clone(), Reference::Digest(entry.digest)]);
             }
-            if theirs.has(reference) {
+            if is_wanted(reference) {
                 still_tagged.push(Reference::Digest(entry.digest));
                 continue;
             }
@@ -69,7 +77,7 @@ impl Extras {
         let with_parts = |mut unvisited: Vec<Reference>| {
             let mut found = BTreeSet::new();
             while let Some(reference) = unvisited.pop() {
-                let Some(digest) = own.digest(&reference).filter(|_| !theirs.has(&reference)) else {
+                let Some(digest) = own.digest(&reference).filter(|_| !is_wanted(&reference)) else {
                     continue;
                 };
                 let is_tag = matches!(reference, Reference::Tag(_));
@@ -93,7 +101,7 @@ impl Extras {
         let mut deletable = BTreeMap::<_, Vec<_>>::new();
         for (reference, _) in own
             .iter()
-            .filter(|(one, _)| !theirs.has(one) && !in_use.contains(one) && !still_tagged.contains(one))
+            .filter(|(one, _)| !is_wanted(one) && !in_use.contains(one) && !still_tagged.contains(one))
         {
             let order = match (reference, attachments.contains(reference)) {
                 (Reference::Tag(_), false) => Order::Tag,
@@ -134,12 +142,14 @@ impl Follower {
             all.clear();
         }
         let (before, mut deferred) = (self.progress.lock().deferred.clone(), HashMap::new());
+        // On a full disk, no image arrives until the deletions have freed space.
+        let is_copying = self.rule.full_disk()?.is_none();
         for Extras { repo, deletable, still_tagged, had_queue, .. } in all {
             let (now, since, reader) =
                 (repo.view().applied()?, before.get(&repo.local).copied(), repo.clone());
             // The images that replace the deleted ones must arrive first. Those of later passes need not.
             let oldest = blocking(move || oldest_queued(&reader)).await?;
-            if oldest.is_some_and(|oldest| oldest <= since.unwrap_or(now)) {
+            if is_copying && oldest.is_some_and(|oldest| oldest <= since.unwrap_or(now)) {
                 deferred.insert(repo.local, since.unwrap_or(now));
                 continue;
             }

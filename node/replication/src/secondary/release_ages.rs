@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use trow_api_admin::endpoints::secondary::ListReleaseAges;
 use trow_api_admin::types::secondary::SharedValue;
-use trow_api_oci::cooldown::{Release, TagHistory};
+use trow_api_oci::cooldown::{Kept, Release, TagHistory};
 use trow_api_oci::records::{self, Record, Stored, Update, UpdateError};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::RecordChange;
@@ -28,7 +28,8 @@ pub(super) fn page(
 ) -> Result<(Vec<SharedValue>, Option<String>), StateError> {
     let (after_kind, after_key) = after.and_then(|after| after.split_once(' ')).unzip();
     let (mut items, mut bytes) = (Vec::new(), 0);
-    for kind in [Release::KIND, TagHistory::KIND] {
+    // The cursor relies on the order of their names.
+    for kind in [Release::KIND, Kept::KIND, TagHistory::KIND] {
         let name = kind.name.as_str();
         if Some(name) < after_kind || view.record_summary(kind)?.revision <= since {
             continue;
@@ -70,7 +71,11 @@ impl Follower {
             after = page.next;
             if after.is_none() {
                 self.release_ages_through.store(through, Ordering::Relaxed);
-                if !has_space::<Release>(&metadata.local())? || !has_space::<TagHistory>(&metadata.local())? {
+                let view = metadata.local();
+                if !(has_space::<Release>(&view)?
+                    && has_space::<Kept>(&view)?
+                    && has_space::<TagHistory>(&view)?)
+                {
                     notes.push(
                         "this site stores too many release ages to add the primary's new ones".to_owned(),
                     );
@@ -84,8 +89,9 @@ impl Follower {
 
 fn change(view: &View, value: &SharedValue) -> Result<Option<RecordChange>, StateError> {
     match value.kind.as_str() {
-        kind if kind == Release::KIND.name.as_str() => merged(view, value, Release::merge),
-        kind if kind == TagHistory::KIND.name.as_str() => merged(view, value, TagHistory::merge),
+        kind if kind == Release::KIND.name.as_str() => merged(view, value, |_| true, Release::merge),
+        kind if kind == Kept::KIND.name.as_str() => merged(view, value, Kept::is_final, Kept::merge),
+        kind if kind == TagHistory::KIND.name.as_str() => merged(view, value, |_| true, TagHistory::merge),
         _ => Ok(None),
     }
 }
@@ -93,9 +99,12 @@ fn change(view: &View, value: &SharedValue) -> Result<Option<RecordChange>, Stat
 fn merged<T: Record + Clone + PartialEq>(
     view: &View,
     value: &SharedValue,
+    is_shared: fn(&T) -> bool,
     merge: fn(&mut T, T),
 ) -> Result<Option<RecordChange>, StateError> {
-    let Some(theirs) = value.bytes().and_then(|json| serde_json::from_slice::<T>(&json).ok()) else {
+    let Some(theirs) =
+        value.bytes().and_then(|json| serde_json::from_slice::<T>(&json).ok()).filter(is_shared)
+    else {
         return Ok(None);
     };
     let Some(Stored { revision, value: own }) = T::get(view, &value.key)? else {

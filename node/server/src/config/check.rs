@@ -75,9 +75,13 @@ fn tokens(auth: &Auth, r: &mut Reader) {
     if auth.max_token_ttl.is_zero() {
         r.problem("auth.sso.max_token_ttl", "must be more than 0s, or tokens expire immediately");
     }
-    if auth.realm.as_ref().is_some_and(|realm| !realm.path().ends_with("/v2/token")) {
-        let why = "expected the external URL of /v2/token, such as https://registry.example.com/v2/token";
-        r.problem("auth.realm", why);
+    for (key, realms) in [("auth.realm", auth.realm.as_slice()), ("auth.extra_realms", &auth.extra_realms)] {
+        if realms.iter().any(|realm| !realm.path().ends_with("/v2/token")) {
+            r.problem(
+                key,
+                "expected the external URL of /v2/token, such as https://registry.example.com/v2/token",
+            );
+        }
     }
 }
 

@@ -195,6 +195,8 @@ pub struct Auth {
     pub session_ttl: Duration,
     /// The URL of the token endpoint, if it differs from the address that clients use.
     pub realm: Option<Url>,
+    /// Further such URLs, each for the clients that have requested its host.
+    pub extra_realms: Vec<Url>,
     /// The settings for single sign-on logins and rechecks.
     pub sso: trow_auth::sso::Settings,
     /// The maximum lifetime of a personal access token, and of a scoped robot account's secret.
@@ -286,6 +288,7 @@ impl Config {
             token_ttl: r.or("auth.token_ttl", HOUR),
             session_ttl: r.or("auth.session_ttl", 12 * HOUR),
             realm: r.optional("auth.realm"),
+            extra_realms: r.or("auth.extra_realms", Vec::new()),
             sso: trow_auth::sso::Settings {
                 client_secret_file: r.optional("auth.sso.client_secret_file"),
                 recheck_interval: r.or("auth.sso.recheck_interval", 15 * MINUTE),

@@ -229,6 +229,12 @@ impl Setting for Url {
     }
 }
 
+impl Setting for Vec<Url> {
+    fn read(value: &Value) -> Result<Self, String> {
+        Vec::<String>::read(value)?.into_iter().map(|text| Url::read(&Value::String(text))).collect()
+    }
+}
+
 impl Setting for Vec<Pattern> {
     fn read(value: &Value) -> Result<Self, String> {
         parse_list(value)

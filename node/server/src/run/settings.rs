@@ -132,6 +132,7 @@ fn auth(config: &Config, problems: &Problems, closing: &CancellationToken) -> an
         has_console: config.server.console,
         record_addresses: config.audit.addresses,
         realm: config.auth.realm.as_ref().map(ToString::to_string),
+        extra_realms: config.auth.extra_realms.iter().map(ToString::to_string).collect(),
         trusted_proxies: config.server.trusted_proxies.clone(),
         tls: config.server.tls.is_some(),
         scan_worker: None,

@@ -80,11 +80,11 @@ impl RecordName {
             R::ScopedRobot | R::RobotScope | R::SsoUser | R::CooldownApproval | R::TrustRoot | R::TrustRootTuf => {
                 Sharing::Copied
             }
-            R::DisabledSecret | R::Owner | R::Release | R::ReleaseTag => Sharing::Merged,
+            R::DisabledSecret | R::Owner | R::Release | R::ReleaseKept | R::ReleaseTag => Sharing::Merged,
             // Only the site that issued a session or holds a refresh token can use it.
             R::LoginsEnded | R::SsoEarlier | R::SsoRefresh | R::SsoStatus
             // These describe the workloads of this site's Kubernetes cluster.
-            | R::CacheInUse | R::ReleaseKept | R::ReleaseWorkloads | R::WorkloadImage | R::WorkloadList
+            | R::CacheInUse | R::ReleaseWorkloads | R::WorkloadImage | R::WorkloadList
             // Each site has its own cache and scans.
             | R::CacheMovedTag | R::PrivateUpstream | R::ScanPulled | R::ScanRequest | R::ScanResult | R::ScanWorker
             // Each site converts these earlier formats of release ages by itself.
