@@ -14,10 +14,11 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use trow_api_admin::endpoints::secondary::{
-    Acknowledge, GetSharedValue, ListInventory, ListReleaseAges, ListRepositoryInventory, ListShared,
+    Acknowledge, GetSharedValue, GetSuccessor, ListInventory, ListReleaseAges, ListRepositoryInventory,
+    ListShared,
 };
 use trow_api_admin::types::secondary::{
-    InventoryEntry, PrimaryPage, RepositoryHash, SharedEntry, SharedValue,
+    InventoryEntry, PrimaryPage, RepositoryHash, SharedEntry, SharedValue, Successor,
 };
 use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
@@ -107,6 +108,7 @@ pub(crate) fn routes(routes: &mut Scope<'_, Replication>) {
     routes.add(list_shared);
     routes.add(shared_value);
     routes.add(release_ages);
+    routes.add(successor);
     routes.add(acknowledge);
 }
 
@@ -127,6 +129,10 @@ async fn repository(r: Request<ListRepositoryInventory, Replication>) -> Paged<I
 
 async fn release_ages(r: Request<ListReleaseAges, Replication>) -> Paged<SharedValue> {
     respond(r.state.release_ages(r.parameters()?).await?)
+}
+
+async fn successor(r: Request<GetSuccessor, Replication>) -> Paged<Successor> {
+    respond(r.state.successor(r.parameters()?).await?)
 }
 
 async fn acknowledge(r: Request<Acknowledge, Replication>) -> Paged<SharedEntry> {

@@ -31,6 +31,7 @@ use super::error::AdminError;
 use super::metadata::{Committed, propagate, read_or_stale};
 use super::request::{self, Request};
 use super::router::Scope;
+use super::secondary::check_primary;
 
 /// The maximum number of roots that are not built in.
 pub(crate) const OWN_MAX: usize = StoredRoot::KIND.limit as usize - BUILT_IN.len();
@@ -122,6 +123,9 @@ async fn import(r: Request<ImportTrustRoot, TrustRoots>) -> Result<Committed<Tru
         let is_same =
             trust_roots::find(view, &name)?.is_some_and(|old| normalized(&old) == normalized(&root.json));
         let renewal = if is_same { Owner::renew(view, &object, root.at)? } else { None };
+        if !Owner::of(view, &object)?.is_some_and(|owner| owner.is_locked) {
+            check_primary(view)?;
+        }
         let source = if renewal.is_some() { None } else { check_unlocked(view, &object)? };
         let (mut base, mut others) = (0, 0);
         StoredRoot::scan(view, |key, stored| match key == name {

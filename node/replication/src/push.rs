@@ -43,6 +43,8 @@ pub(crate) struct Pusher {
     unusual_tags: Mutex<HashMap<RepoName, Arc<UnusualTags>>>,
     /// The start of the last requested pass. Until that is complete, every tag is overwritten.
     requested_at: AtomicU64,
+    /// The references that were due to be overwritten, but have not been yet.
+    forced: Mutex<HashSet<WorkItem>>,
     /// Whether a pass has removed what the rule no longer selects from the queue.
     has_passed: AtomicBool,
 }
@@ -55,6 +57,7 @@ impl Pusher {
             whole: Mutex::default(),
             unusual_tags: Mutex::default(),
             requested_at: AtomicU64::new(0),
+            forced: Mutex::default(),
             has_passed: AtomicBool::new(false),
         }
     }
@@ -124,6 +127,7 @@ impl Pusher {
         .await?;
         for reference in remove {
             let item = WorkItem::of(name, reference.clone());
+            self.forced.lock().remove(&item);
             let revision = rule.cx.metadata.local().queued(rule.id, &item)?.map(|row| row.revision);
             self.settle(name, reference, Outcome::default(), revision).await?;
         }
@@ -137,6 +141,14 @@ impl Pusher {
             _ => return Ok(()),
         }
         .await
+    }
+
+    /// Returns whether the first pass or a requested one is incomplete.
+    fn is_overwriting(&self) -> Result<bool, CopyError> {
+        let row = self.rule.row()?;
+        Ok(row.is_pass_requested
+            || row.caught_up_at == 0
+            || self.requested_at.load(Ordering::Relaxed) > row.caught_up_at)
     }
 
     fn is_confirmed(&self, item: &WorkItem, digest: &Digest) -> bool {

@@ -13,6 +13,9 @@ use crate::context::{Context, RemoteClients};
 use crate::error::CopyError;
 use crate::ownership::takes_over;
 
+/// Precedes a rule's name in histories and the audit log.
+pub(crate) const ACTOR_PREFIX: &str = "replication:";
+
 /// A rule as of one revision of the policy.
 pub(crate) struct RuleHandle {
     pub(crate) cx: Arc<Context>,
@@ -44,7 +47,7 @@ impl RuleHandle {
 
     /// Returns the name under which the rule's changes appear in the audit log.
     pub(crate) fn actor(&self) -> String {
-        format!("replication:{}", self.rule.name)
+        format!("{ACTOR_PREFIX}{}", self.rule.name)
     }
 
     pub(crate) fn is_secondary(&self) -> bool {

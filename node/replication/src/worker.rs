@@ -191,13 +191,18 @@ impl Worker {
     fn blocker(&self) -> Result<(), CopyError> {
         let (full_disk, view) = (self.rule.full_disk()?, self.rule.cx.metadata.local());
         if let Some((name, row)) = view.secondary_rule()?.filter(|_| self.rule.rule.is_push)
-            && (view.is_held(&row)? || row.caught_up_at == 0)
+            && (view.is_held(&row)? || self.is_lagging(&name, &row))
         {
             return Err(CopyError::Local(format!(
                 "this site's tags may be outdated until the rule {name} has caught up"
             )));
         }
         full_disk.map_or(Ok(()), |why| Err(CopyError::Local(why)))
+    }
+
+    fn is_lagging(&self, secondary: &str, row: &RuleRow) -> bool {
+        let lag = Duration::from_millis(clock::now().saturating_sub(row.caught_up_at));
+        self.rule.policy.rule(secondary).is_none_or(|rule| row.caught_up_at == 0 || lag > rule.max_lag)
     }
 
     fn start_pass(&mut self, row: &RuleRow) {

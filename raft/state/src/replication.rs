@@ -45,9 +45,9 @@ impl RuleRow {
         self.identity.starts_with(SECONDARY_PREFIX)
     }
 
-    /// Returns whether this is a `secondary` rule that has followed its primary, and is finished.
+    /// Returns whether this is a `secondary` rule that is finished.
     pub fn is_promoted(&self) -> bool {
-        self.is_finished && self.primary().is_some()
+        self.is_finished && self.is_secondary()
     }
 
     /// Returns whether the rule pushes to its remote.

@@ -4,7 +4,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Access, Empty, Json, endpoint};
-use crate::types::secondary::{InventoryEntry, PrimaryPage, RepositoryHash, SharedEntry, SharedValue};
+use crate::types::secondary::{
+    InventoryEntry, PrimaryPage, RepositoryHash, SharedEntry, SharedValue, Successor,
+};
 
 /// Lists the repositories of pushed images, each with a hash of its content.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -71,6 +73,17 @@ pub struct ListReleaseAges {
     pub after: Option<String>,
 }
 endpoint!(ListReleaseAges: GET "replication/release-ages", Access::REPLICATE, Empty => Json<PrimaryPage<SharedValue>>);
+
+/// Returns the cluster ID of the site that a read-only cluster is going to follow.
+///
+/// The cluster asks the remote of its `secondary` rule. The page is empty if it has no such rule, or gets no response.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct GetSuccessor {
+    /// Any number, which the response repeats.
+    #[serde(default)]
+    pub nonce: u64,
+}
+endpoint!(GetSuccessor: GET "replication/successor", Access::REPLICATE, Empty => Json<PrimaryPage<Successor>>);
 
 /// Records that a secondary has seen the current state.
 ///

@@ -24,6 +24,9 @@ pub struct PrimaryPage<T> {
     pub acknowledged: BTreeMap<String, u64>,
     /// Whether the cluster accepts changes.
     pub role: SiteRole,
+    /// If the cluster has a finished `secondary` rule, the log index at which that was set. Its own pushes with a
+    /// higher position are from after its promotion.
+    pub promoted_after: Option<u64>,
     /// Whether a migration into the cluster is unfinished. The lists omit what it has not copied.
     pub is_migrating: bool,
     /// The entries.
@@ -31,6 +34,14 @@ pub struct PrimaryPage<T> {
     /// The `after` of the next page. Null on the last page.
     #[serde(deserialize_with = "Option::deserialize")]
     pub next: Option<String>,
+}
+
+/// The site that a read-only cluster is going to follow.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Successor {
+    /// Its cluster ID.
+    #[schemars(with = "String")]
+    pub cluster: ClusterId,
 }
 
 /// Whether a cluster accepts changes.

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{Instant, timeout, timeout_at};
-use trow_api_oci::cooldown::{Consumer, Releases, Resolved, Tenant, millis};
+use trow_api_oci::cooldown::{Consumer, Kept, Releases, Resolved, Tenant, millis};
+use trow_api_oci::records::Record as _;
 use trow_api_oci::upstreams::PullError;
 use trow_api_policy::image_policy::{Policy, Presence, ReleaseAge, Scope};
 use trow_api_spec::image::imported;
@@ -195,10 +196,13 @@ impl FactSources {
         let (held, mut skipped) = (resolved.held.as_ref().map(|held| held.digest), Vec::new());
         let is_deleted = matches!(pulled, Ok(Err(PullError::NotFound)));
         while let Some(chosen) = resolved.chosen.filter(|chosen| chosen.is_kept || !is_deleted) {
+            let key = Kept::key(name.as_stored(), tenant.namespace, chosen.digest);
+            let kept = Kept::get(&self.metadata.local(), &key).map_err(state_failure)?;
+            let has_run_here = chosen.is_kept && !kept.is_some_and(|kept| kept.value.is_copy);
             // Another node or site may have confirmed a release that this site has not cached.
             if let Ok(Ok(pulled)) = &pulled
                 && pulled.digest != chosen.digest
-                && !chosen.is_kept
+                && !has_run_here
                 && self
                     .releases(name, |it| it.age(pulled.digest, Consumer::Namespace(tenant)))?
                     .satisfies(minimum)
@@ -207,7 +211,7 @@ impl FactSources {
                 return Ok(Some(pulled.digest));
             }
             // The Kubernetes nodes may have an image that the namespace keeps.
-            if held.is_none() || chosen.is_kept || !self.is_lost(name, chosen.digest, deadline).await {
+            if held.is_none() || has_run_here || !self.is_lost(name, chosen.digest, deadline).await {
                 return Ok(Some(chosen.digest));
             }
             skipped.push(chosen.digest);

@@ -360,8 +360,15 @@ impl Authenticator {
             return None;
         }
         let settings = &self.auth.parts().settings;
-        let extra = settings.extra_realms.iter().find(|realm| request.client.has_requested_host_of(realm));
-        if let Some(realm) = extra.or(settings.realm.as_ref()) {
+        if !settings.extra_realms.is_empty() {
+            // `realm` may lead to another site, whose tokens are invalid here.
+            let mut realms = settings.extra_realms.iter().chain(&settings.realm);
+            let own = realms.find(|realm| request.client.has_requested_host_of(realm)).cloned();
+            if let Some(realm) = own.or_else(|| request.client.url(TOKEN_PATH)) {
+                return Some(realm);
+            }
+        }
+        if let Some(realm) = &settings.realm {
             return Some(realm.clone());
         }
         if request.client.is_proxied() && !self.warned.swap(true, Ordering::Relaxed) {

@@ -41,7 +41,7 @@ impl Releases<'_> {
     ) -> Result<Option<RecordChange>, StateError> {
         let key = Kept::key(self.repo(), namespace, digest);
         let Stored { revision, value: old } = Kept::get(self.view, &key)?.unwrap_or_default();
-        let mut new = old.clone();
+        let mut new = Kept { is_copy: false, ..old.clone() };
         match how {
             Use::Enforced { after_revocation } => {
                 new.ran_under_ms = None;

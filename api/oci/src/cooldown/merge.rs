@@ -28,13 +28,13 @@ impl Release {
 }
 
 impl Kept {
-    /// Returns whether the namespace keeps the digest under any minimum. Other records last only as long as a workload
-    /// of their own site does.
-    pub fn is_final(&self) -> bool {
-        self.ran_under_ms.is_none() && !self.is_guess
+    /// Returns the record for another site, if the namespace keeps the digest under any minimum. Other records last only
+    /// as long as a workload of their own site does.
+    pub fn into_copy(self) -> Option<Kept> {
+        (self.ran_under_ms.is_none() && !self.is_guess).then_some(Kept { is_copy: true, ..self })
     }
 
-    /// Adds another site's final record, so that a workload can move here with its digest.
+    /// Adds the [copy](Self::into_copy) of another site's record, so that a workload can move here with its digest.
     pub fn merge(&mut self, other: Kept) {
         (self.ran_under_ms, self.is_guess) = (None, false);
         self.after_revocation = self.after_revocation.max(other.after_revocation);
@@ -98,8 +98,8 @@ mod tests {
     fn a_namespace_keeps_a_digest_that_it_keeps_at_the_other_site() {
         let mut own = Kept { ran_under_ms: Some(5), is_guess: true, used: 9, ..Kept::default() };
         let theirs = Kept { after_revocation: 3, used: 7, ..Kept::default() };
-        assert!(theirs.is_final() && !own.is_final());
-        own.merge(theirs.clone());
+        assert_eq!(own.clone().into_copy(), None);
+        own.merge(theirs.clone().into_copy().unwrap());
         assert_eq!(own, Kept { used: 9, ..theirs });
     }
 

@@ -119,6 +119,9 @@ pub struct Kept {
     pub is_guess: bool,
     /// Whether the list of workloads has had it.
     pub was_listed: bool,
+    /// Whether only another site has used it, so that no Kubernetes node here is known to have the image.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_copy: bool,
     /// When it was last admitted or seen running, to within a day.
     pub used: u64,
     /// The fields of later versions.

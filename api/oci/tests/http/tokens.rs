@@ -449,10 +449,11 @@ async fn the_realm_is_where_the_client_came_by() {
     let set = || AuthSettings { realm: Some("https://a.example/v2/token".to_owned()), ..auth(true) };
     assert_eq!(asked(set(), &[host]).await, realm("https://a.example"));
     assert_eq!(asked(set(), &[host, https]).await, realm("https://a.example"));
-    for (extra, expected) in [("registry", "registry"), ("b", "a")] {
+    for (extra, expected) in [("registry", "https://registry.example"), ("b", "http://Registry.example:8443")]
+    {
         let settings =
             AuthSettings { extra_realms: vec![format!("https://{extra}.example/v2/token")], ..set() };
-        assert_eq!(asked(settings, &[host]).await, realm(&format!("https://{expected}.example")));
+        assert_eq!(asked(settings, &[host]).await, realm(expected));
     }
     // The proxy is not trusted, so its headers change nothing.
     for (anonymous_pull, status) in [(true, 200), (false, 401)] {

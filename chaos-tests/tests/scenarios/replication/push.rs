@@ -125,6 +125,10 @@ async fn a_tag_that_another_trow_rejects_fails_alone_and_nothing_is_deleted_ther
         let (theirs, _) = (partner.push("app", "v1").await?, partner.push("app", "latest").await?);
         let (_, latest, deleted) = (fixture.push("app", "v1").await?, fixture.push("app", "latest").await?, fixture.push("app", "old").await?);
 
+        let preview = dir.path().join("preview.yaml");
+        std::fs::write(&preview, "version: 1\nrules: { move: { mode: copy, to: old } }")?;
+        let command = format!("replication verify move --file {}", preview.display());
+        fixture.expect_output(1, &command, "0 broken at source, 0 unsupported, 0 failed").await?;
         set_rule(&fixture, "").await?;
         let rule = next_pass(&fixture).await?;
         ensure!(rule["failed"] == 1 && rule["failures"].to_string().contains("immutable") && rule["caught_up_at"].is_null(), "{rule}");
@@ -293,11 +297,14 @@ async fn neither_a_failed_tag_nor_one_404_makes_a_rule_overwrite_what_others_hav
         partner.pulls("app", "latest", &newer).await?;
         partner.pulls("app", &tag, &countersigned).await?;
 
+        // This site may be a former primary, whose last push is older than the remote's image.
         let own = fixture.push("app", "latest").await?;
-        until("the tag moves", WAIT_LIMIT, async || {
-            partner.pulls("app", "latest", &own).await.map(|()| true)
-        })
-        .await?;
+        let is_tried = async || Ok(link.take_requests().iter().any(|line| line.contains(&own.digest.hex())));
+        until("the image is pushed", WAIT_LIMIT, is_tried).await?;
+        fixture.until_rule(WAIT_LIMIT, |rule| rule["failed"] == 2 && rule["waiting"] == 0).await?;
+        partner.pulls("app", "latest", &newer).await?;
+        next_pass(&fixture).await?;
+        partner.pulls("app", "latest", &own).await?;
         partner.done()?;
         fixture.done()
     })
@@ -329,9 +336,16 @@ async fn a_copy_is_not_pushed_back_over_its_source() {
         fixture.set_policy(0, "replication", &rules(true)).await?;
         let new = partner.push("base", "latest").await?;
         fixture.set_policy(0, "replication", &rules(false)).await?;
-        fixture.expect_exit(0, "replication finish move").await?;
+        next_pass(&fixture).await?;
         partner.pulls("base", "latest", &new).await?;
         partner.pulls("base", "patched", &own).await?;
+
+        // A rollback is no copy.
+        for image in [&own, &old] {
+            image.push(&fixture.nodes[0], "base", "latest").await?;
+            next_pass(&fixture).await?;
+            partner.pulls("base", "latest", image).await?;
+        }
         partner.done()?;
         fixture.done()
     })

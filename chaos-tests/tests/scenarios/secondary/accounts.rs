@@ -8,9 +8,11 @@ use chaos_tests::report::scenario;
 use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::upstream::Upstream;
 use chaos_tests::wait::until;
-use serde_json::Value;
+use chaos_tests::webhook::Decision;
+use serde_json::{Value, json};
 
 use super::sites::{NAMES, Network, REPLICATE, Site, done, logged_in};
+use crate::admission::fixture::{reviewed, webhook_address, webhooks};
 use crate::sso::fixture::Registry;
 
 const REPO: &str = "team-a/app";
@@ -195,7 +197,11 @@ async fn during_an_upstream_outage_pods_are_not_pinned_to_a_release_that_only_th
     scenario("secondary-uncached-release", LIMIT, async {
         let mut upstream = Upstream::start().await?;
         let settings = format!("upstream.tag_ttl = '1s'\n{}", upstream.settings("example.test"));
-        let (_network, [paris, berlin]) = Network::with_sites([1, 1], &settings).await?;
+        let (_network, [mut paris, berlin]) = Network::with_sites([1, 1], &settings).await?;
+        let node = &mut paris.cluster.nodes[0];
+        node.kill();
+        node.command.extend(["--webhook-listen".to_owned(), webhook_address(&node.client)?]);
+        paris.cluster.start_all().await?;
         let [old, new] = [(); 2].map(|()| Image::random(&[100]));
         let serves = async |site: &Site, image: &Image| {
             let is_served = async || {
@@ -214,9 +220,21 @@ async fn during_an_upstream_outage_pods_are_not_pinned_to_a_release_that_only_th
         berlin.set_secondary("follow", "paused: true").await?;
         upstream.add("base", "v1", &new);
         serves(&paris, &new).await?;
+        // The namespace now keeps that release, at both sites.
+        let webhook = webhooks(&paris.cluster).await?.remove(0);
+        let mut review = reviewed(&format!("example.test/base:v1@{}", new.digest))?;
+        review["request"]["namespace"] = "shop".into();
+        let spec = &mut review["request"]["object"]["spec"];
+        *spec = json!({ "containers": spec["containers"] });
+        ensure!(webhook.validate(&review).await? == Decision::Allowed);
+        let is_kept = async |site: &Site| {
+            Ok(site.get("replication/release-ages").await?.to_string().contains("release-kept"))
+        };
+        until("the admission is recorded", WAIT_LIMIT, async || is_kept(&paris).await).await?;
         upstream.down().await;
         berlin.set_secondary("follow", "").await?;
         berlin.catch_up("follow").await?;
+        ensure!(is_kept(&berlin).await?);
         let explained = berlin.expect_exit(0, "policy explain example.test/base:v1 --namespace shop").await?;
         let pinned = explained.lines().find(|line| line.starts_with("digest")).context("a digest")?;
         ensure!(pinned.contains(&old.digest.hex()), "{explained}");

@@ -142,15 +142,21 @@ async fn the_lag_waits_for_the_deletion_of_an_image_whose_tag_moves_during_the_p
 async fn deletions_do_not_wait_for_images_that_a_full_disk_keeps_out() {
     scenario("secondary-full-disk", LIMIT, async {
         let (_network, [paris, mut berlin]) = Network::with_sites([1, 1], "").await?;
-        let old = paris.push("app", "v1").await?;
+        let (old, newest) = (paris.push("app", "v0").await?, paris.push("app", "v1").await?);
         berlin.follow("").await?;
         berlin.cluster.nodes[0].kill();
         berlin.cluster.nodes[0].env.push(("TROW_REMOTE_PARIS_MIN_FREE".to_owned(), "99%".to_owned()));
         berlin.cluster.start_all().await?;
         paris.push("app", "v2").await?;
         berlin.until_status("follow", |rule| rule["waiting"] == 2).await?;
-        paris.expect_exit(0, &format!("delete app@{}", old.digest)).await?;
-        until("the image is deleted", WAIT_LIMIT, async || Ok(berlin.inventory().await?.is_empty())).await?;
+        paris.link.cut();
+        for image in [&old, &newest] {
+            paris.expect_exit(0, &format!("delete app@{}", image.digest)).await?;
+        }
+        paris.link.heal();
+        let is_deleted = async || berlin.lacks("app", &old.digest.to_string()).await.map(|()| true);
+        until("the image is deleted", WAIT_LIMIT, is_deleted).await?;
+        berlin.pulls("app", "v1", &newest).await?;
         ensure!(berlin.status("follow").await?["problem"].to_string().contains("free space"));
         done([paris, berlin])
     })
@@ -188,6 +194,29 @@ async fn rejoining_lists_the_deletions_and_revocations_that_it_undoes_even_at_a_
         for name in ["app:leaked", &format!("app@{}", leaked.digest), "robot+ci"] {
             ensure!(listed.contains(&format!("{name}: added")), "{listed}");
         }
+        done([paris, berlin])
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_digest_of_a_purge_repeats_it_at_the_secondary_without_hitting_the_replacement() {
+    scenario("secondary-purge", LIMIT, async {
+        let (_network, [paris, berlin]) = Network::with_sites([1, 1], "").await?;
+        let (index, parts) = paris.push_signed("app", "v1").await?;
+        berlin.follow("").await?;
+        let printed = paris.expect_exit(0, "delete app:v1 --purge").await?;
+        ensure!(printed.starts_with(&format!("app@{index}")), "{printed}");
+        let fixed = paris.push("app", "v1").await?;
+        berlin.catch_up("follow").await?;
+        for target in ["app", "app:v1"] {
+            berlin.expect_output(1, &format!("delete {target} --purge"), "purge app@DIGEST").await?;
+        }
+        berlin.expect_exit(0, &format!("delete app@{index} --purge")).await?;
+        for (digest, _) in parts[..2].iter().flat_map(|part| &part.blobs) {
+            ensure!(chaos_tests::audit::blob(&berlin.nodes[0], "app", digest).await.is_err());
+        }
+        berlin.pulls("app", "v1", &fixed).await?;
         done([paris, berlin])
     })
     .await;

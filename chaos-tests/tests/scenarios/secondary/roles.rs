@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
+use chaos_tests::cluster::Plan;
+use chaos_tests::fault_proxy::FaultProxy;
 use chaos_tests::report::scenario;
-use chaos_tests::test_cluster::LIMIT;
+use chaos_tests::test_cluster::{LIMIT, TestCluster};
 
 use super::sites::{Network, Site, done};
 
@@ -126,6 +128,26 @@ async fn after_a_disaster_both_sites_keep_their_pushes_and_the_promoted_site_its
             }
         }
         done(sites)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_third_site_stalls_and_cannot_finish_once_its_primary_is_going_to_follow_another() {
+    scenario("secondary-third-site", LIMIT, async {
+        let (network, [paris, berlin]) = Network::with_sites([1, 1], "").await?;
+        let cluster = TestCluster::start(Plan::of(1).config(&network.settings)).await?;
+        let madrid = Site::new("madrid", cluster, FaultProxy::start().await?)?;
+        madrid.set_policy(0, "access", "").await?;
+        for site in [&berlin, &madrid] {
+            site.follow("").await?;
+        }
+        paris.set_secondary("back", "").await?;
+        madrid.until_status("follow", |rule| rule["problem"].to_string().contains("another site")).await?;
+        berlin.expect_exit(0, "replication finish follow").await?;
+        madrid.expect_output(1, "replication finish follow", "another site").await?;
+        madrid.fixture.done()?;
+        done([paris, berlin])
     })
     .await;
 }

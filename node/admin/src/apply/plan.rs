@@ -219,7 +219,6 @@ impl Planner {
             if let Some(selected) = select(&name)
                 && Owner::of(&self.view, &name)?.is_some()
             {
-                self.remember_pruned(&name)?;
                 found.push((name, selected));
             }
         }
@@ -249,8 +248,8 @@ impl Planner {
     }
 
     /// Keeps a secondary from copying an object that its chart deletes.
-    fn remember_pruned(&mut self, object: &ObjectName) -> Result<(), StateError> {
-        if !self.input.declaration.is_chart() || !is_shared_object(object) || !self.view.is_secondary()? {
+    pub(super) fn remember_pruned(&mut self, object: &ObjectName) -> Result<(), StateError> {
+        if !self.input.declaration.is_chart() || !self.view.is_secondary()? {
             return Ok(());
         }
         let Stored { revision, value } = Owner::get(&self.view, &object.to_string())?.unwrap_or_default();

@@ -73,6 +73,7 @@ impl Planner {
         for (object, name) in pruned {
             accounts.robots.remove(&format!("{ROBOT_PREFIX}{name}"));
             self.report(&object, ChangeAction::Deleted, Vec::new());
+            self.remember_pruned(&object)?;
             self.step(Phase::ReduceRobots, Step::Command(Command::RemoveRobot { name }.into()));
         }
         Ok(accounts)

@@ -56,6 +56,7 @@ impl Planner {
             stored.retain(|other| *other != name || phase == Phase::UsedRoots);
             let (changes, audit) = deletion(&self.view, &name)?;
             self.report(&object, ChangeAction::Deleted, Vec::new());
+            self.remember_pruned(&object)?;
             self.step(phase, Step::Records(changes, Some(audit)));
         }
         if stored.iter().filter(|name| built_in(name).is_none()).count() > OWN_MAX {

@@ -9,6 +9,7 @@ use trow_api_admin::endpoints::repository::{RestoreDeletedImage, may_restore};
 use trow_api_admin::types::images::{ImageChanges, ImagePurgeResponse, TagHistoryEntry};
 use trow_api_admin::types::target::Target;
 use trow_api_policy::access::Verb;
+use trow_raft_state::{Position, View};
 use trow_raft_types::{Reference, RepoKind, RepoName};
 
 use super::{BrowseError, Repositories, Viewer, image, quotas, serve};
@@ -77,22 +78,35 @@ fn check_writable<E>(request: &Request<E, Repositories>, repo: &RepoName) -> Res
 pub(crate) async fn purge(r: Request<PurgeImages, Repositories>) -> Result<ImagePurgeResponse, AdminError> {
     let query = r.parameters()?;
     let (reference, layer) = (query.image.reference.as_ref(), query.layer.as_ref());
-    if matches!(reference, Some(Reference::Tag(_)))
-        && query.image.repo.kind() == RepoKind::Local
-        && r.metadata.local().is_secondary()?
-    {
-        return Err(AdminError::Conflict(format!(
-            "this site is a secondary, where the tag may already name the replacement: purge {}@DIGEST, with the \
-             digest that the purge at the primary has printed",
-            query.image.repo
-        )));
-    }
+    check_purge_by_content(&r.metadata.local(), &query)?;
     r.state.replication.check_purge(&query.image.repo, reference, layer).await?;
     // A purge of named content is recorded, so a rule cannot undo it.
     if !query.dry_run && reference.is_none() && layer.is_none() {
         replication::check_deletion(&r.state.replication, &query.image).await?;
     }
     r.state.images.deletion(purge::purge(&r.steps(), &r.permissions, query)).await
+}
+
+/// Rejects a purge at a secondary that could hit the replacement of what was purged at the primary.
+fn check_purge_by_content(
+    view: &View,
+    PurgeImages { image, layer, .. }: &PurgeImages,
+) -> Result<(), AdminError> {
+    let Target { repo, reference } = image;
+    if repo.kind() != RepoKind::Local || !view.is_secondary()? {
+        return Ok(());
+    }
+    let is_safe = match reference {
+        Some(Reference::Digest(_)) => true,
+        Some(Reference::Tag(_)) => false,
+        None => layer.is_some() || view.manifests_of(repo, &Position::default())?.items.is_empty(),
+    };
+    is_safe.then_some(()).ok_or_else(|| {
+        AdminError::Conflict(format!(
+            "this site is a secondary, where {image} may already have the replacement: purge {repo}@DIGEST, starting \
+             with the first digest that the purge at the primary has printed"
+        ))
+    })
 }
 
 pub(crate) async fn pending_purges(

@@ -34,8 +34,13 @@ pub(crate) async fn purge(
 ) -> Result<ImagePurgeResponse, AdminError> {
     let (image, dry_run) = (query.image.clone(), query.dry_run);
     let caller = caller.clone();
-    let Purge { manifests, blobs } = steps.read(move |view| Ok(plan(view, &caller, &query))).await??;
-    let images = manifests.iter().map(|(repo, digest)| format!("{repo}@{digest}")).collect();
+    let read = move |view: &View| Ok((plan(view, &caller, &query), named(view, &query.image)?));
+    let (purge, named) = steps.read(read).await?;
+    let Purge { manifests, blobs } = purge?;
+    // Purging the first one at another site also purges its children there.
+    let mut ordered = Vec::from_iter(&manifests);
+    ordered.sort_by_key(|(repo, digest)| *repo != image.repo || Some(*digest) != named);
+    let images = ordered.into_iter().map(|(repo, digest)| format!("{repo}@{digest}")).collect();
     let blobs: Vec<Digest> = blobs.into_iter().collect();
     if !dry_run {
         let digests: Vec<Digest> = manifests.iter().map(|(_, digest)| *digest).collect();
@@ -114,16 +119,24 @@ fn plan(view: &View, caller: &Permissions, query: &PurgeImages) -> Result<Purge,
     stays.or(runs).filter(|_| !query.force).map_or(Ok(purge), |why| Err(AdminError::Conflict(why)))
 }
 
+/// Returns the manifest that the target names, even if it has already been deleted.
+fn named(view: &View, image: &Target) -> Result<Option<Digest>, StateError> {
+    Ok(match &image.reference {
+        None => None,
+        Some(Reference::Digest(digest)) => Some(*digest),
+        Some(Reference::Tag(tag)) => match view.tag(&image.repo, tag)? {
+            Some(row) => Some(row.digest),
+            None => view.former_tag(&image.repo, tag)?.pop().map(|former| former.tag.digest),
+        },
+    })
+}
+
 /// Returns the manifests and blobs of the image, even if it has already been deleted.
 fn resolve_target(view: &View, image: &Target) -> Result<Purge, StateError> {
     let (repo, mut next) = (&image.repo, super::target::manifests(image, view)?);
     match &image.reference {
         None => next.extend(view.deleted_in(repo)?.into_iter().map(|(digest, _)| digest)),
-        Some(Reference::Digest(digest)) => next.push(*digest),
-        Some(Reference::Tag(tag)) if next.is_empty() => {
-            next.extend(view.former_tag(repo, tag)?.pop().map(|former| former.tag.digest))
-        }
-        Some(Reference::Tag(_)) => {}
+        Some(_) => next.extend(named(view, image)?),
     }
     let mut purge =
         Purge { blobs: super::target::links(image, view)?.into_iter().collect(), ..Purge::default() };

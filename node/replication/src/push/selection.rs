@@ -7,7 +7,7 @@ use trow_api_spec::image::attachment::{Subject, cosign_tags};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Reference, RepoKind, RepoName, Tag};
 
-use crate::rule::RuleHandle;
+use crate::rule::{ACTOR_PREFIX, RuleHandle};
 
 /// Returns the repositories that the rule selects.
 pub(super) fn repositories(view: &View, rule: &Rule) -> Result<Vec<RepoName>, StateError> {
@@ -57,7 +57,14 @@ pub(super) fn of(view: &View, handle: &RuleHandle, repo: &RepoName) -> Result<Se
     for other in handle.policy.rules.iter().filter(is_source) {
         let Some(record) = view.rule(&other.name)?.map(|row| row.record()) else { continue };
         for (reference, digest) in std::mem::take(&mut found) {
-            let is_copy = view.local_state(&record, repo, &reference)?.seen == Some(digest);
+            // A rollback also has the digest that was copied.
+            let is_set_here = match &reference {
+                Reference::Tag(tag) => {
+                    view.tag(repo, tag)?.is_some_and(|row| !row.by.starts_with(ACTOR_PREFIX))
+                }
+                Reference::Digest(_) => false,
+            };
+            let is_copy = !is_set_here && view.local_state(&record, repo, &reference)?.seen == Some(digest);
             found.extend((!is_copy).then_some((reference, digest)));
         }
     }

@@ -2,7 +2,6 @@
 
 use std::fmt::Display;
 use std::io;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -27,7 +26,7 @@ use crate::repository::{DEPTH_MAX, Repo};
 
 /// The number of bytes that are sent at a time. More would make a slow upload look idle.
 const PIECE: usize = 16 << 10;
-const MOVED: &str = "the tag has moved at the remote since it was pushed";
+const MOVED: &str = "the tag has moved at the remote, to an image that may be newer";
 
 impl Pusher {
     /// Handles a queued reference, and removes its row.
@@ -41,6 +40,9 @@ impl Pusher {
             return self.settle(&repo.local, reference.clone(), Outcome::default(), Some(revision)).await;
         };
         let item = repo.item(reference.clone());
+        if self.is_overwriting()? && !self.is_confirmed(&item, &digest) {
+            self.forced.lock().insert(item.clone());
+        }
         if matches!(reference, Reference::Tag(_)) && !self.is_confirmed(&item, &digest) {
             self.image(repo, reference, digest).await?;
         }
@@ -84,11 +86,12 @@ impl Pusher {
             if image::resolve(&repo.view(), &repo.local, reference)? != Some(digest) {
                 return Err(CopyError::Stale);
             }
-            self.confirmed.lock().remove(&item);
+            let earlier = self.confirmed.lock().remove(&item).map(|(digest, _)| digest);
             match reference {
-                Reference::Tag(_) => outcome.is_pushed = self.tag(repo, reference, digest).await?,
+                Reference::Tag(_) => outcome.is_pushed = self.tag(repo, reference, digest, earlier).await?,
                 Reference::Digest(_) => self.referrer(repo, digest).await?,
             }
+            self.forced.lock().remove(&item);
             self.confirmed.lock().insert(item, (digest, Instant::now()));
         }
         drop(guard);
@@ -99,13 +102,19 @@ impl Pusher {
     }
 
     /// Returns whether the tag had to be set.
-    async fn tag(&self, repo: &Repo, tag: &Reference, digest: Digest) -> Result<bool, CopyError> {
+    async fn tag(
+        &self,
+        repo: &Repo,
+        tag: &Reference,
+        digest: Digest,
+        earlier: Option<Digest>,
+    ) -> Result<bool, CopyError> {
         self.manifest(repo, digest, 0).await?;
         if repo.remote()?.has_manifest(&repo.source, tag, &digest).await? {
             return Ok(false);
         }
         match signatures::compare(repo, tag, &digest).await? {
-            Overlap::Replaceable if self.is_moved_there(repo, tag, digest).await? => {
+            Overlap::Replaceable if self.is_moved_there(repo, tag, (digest, earlier)).await? => {
                 return Err(CopyError::Rejected(format!(
                     "{MOVED}: to overwrite it, run `trow replication run {}`",
                     self.rule.rule.name
@@ -126,26 +135,35 @@ impl Pusher {
         Ok(true)
     }
 
-    /// Returns whether someone else, such as a promoted site, has set a tag that differs at the remote.
+    /// Returns whether someone else, such as a promoted site, has set a tag that differs at the remote. `earlier` is the
+    /// digest that was last confirmed for it.
     async fn is_moved_there(
         &self,
         repo: &Repo,
         reference: &Reference,
-        digest: Digest,
+        (digest, earlier): (Digest, Option<Digest>),
     ) -> Result<bool, CopyError> {
-        let (Reference::Tag(tag), rule) = (reference, self.rule.row()?) else { return Ok(false) };
+        let (item, rule) = (repo.item(reference.clone()), self.rule.row()?);
+        let Reference::Tag(tag) = reference else { return Ok(false) };
+        if self.forced.lock().contains(&item) {
+            return Ok(false);
+        }
+        let found = repo.remote()?.resolve(&repo.source, reference).await?.map(|found| found.digest);
+        let Some(found) = found.filter(|found| *found != digest && Some(*found) != earlier) else {
+            return Ok(false);
+        };
+        let view = repo.view();
+        let row = view.tag(&repo.local, tag)?.ok_or(CopyError::Stale)?;
         // A pass that ends with failures has pushed only the other tags.
-        let queued = repo.view().queued(self.rule.id, &repo.item(reference.clone()))?;
+        let queued = view.queued(self.rule.id, &item)?;
         let has_failed = queued.is_some_and(|row| !row.reason.is_empty() && !row.reason.contains(MOVED));
-        let pushed_at = if has_failed { rule.last_complete_pass() } else { rule.caught_up_at };
-        let was_pushed = repo.view().tag(&repo.local, tag)?.is_some_and(|row| row.at < pushed_at);
-        Ok(was_pushed
-            && self.requested_at.load(Ordering::Relaxed) <= pushed_at
-            && repo
-                .remote()?
-                .resolve(&repo.source, reference)
-                .await?
-                .is_some_and(|found| found.digest != digest))
+        let is_unchanged = row.at < if has_failed { rule.last_complete_pass() } else { rule.caught_up_at };
+        // An image that this site has never had may be newer than its own. Signatures are compared by their content.
+        let is_known = Subject::of_tag(tag, &digest).is_some()
+            || row.history.iter().any(|earlier| earlier.digest == found)
+            || view.manifest(&repo.local, &found)?.is_some()
+            || view.deleted(&repo.local, &found)?.is_some();
+        Ok(is_unchanged || !is_known)
     }
 
     async fn referrer(&self, repo: &Repo, digest: Digest) -> Result<(), CopyError> {
@@ -252,11 +270,17 @@ fn read(repo: Repo, digest: Digest, size: u64, failure: Arc<OnceLock<String>>) -
     let pieces = chunks.map_ok(|chunk: Bytes| {
         stream::iter(Vec::from_iter(chunk.chunks(PIECE).map(|piece| io::Result::Ok(chunk.slice_ref(piece)))))
     });
+    let mut left = size;
     let limited = pieces.try_flatten().and_then(move |chunk: Bytes| {
-        let rule = repo.rule.clone();
+        left = left.saturating_sub(chunk.len() as u64);
+        let (repo, is_last) = (repo.clone(), left == 0);
         async move {
-            if let Ok(remote) = rule.remote() {
+            if let Ok(remote) = repo.rule.remote() {
                 remote.bandwidth.take(chunk.len()).await;
+            }
+            // The remote discards an incomplete upload.
+            if is_last && repo.local_blob(&digest).map_err(io::Error::other)?.is_none() {
+                return Err(io::Error::other("it was purged during the upload"));
             }
             Ok(chunk)
         }

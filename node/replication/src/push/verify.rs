@@ -64,14 +64,17 @@ async fn check(
     found: &Mutex<HashSet<Digest>>,
 ) -> Result<Verdict, CopyError> {
     let (remote, reader, mut missing) = (repo.remote()?, repo.clone(), None);
-    if signatures::compare(repo, reference, &digest).await? == Overlap::Contained {
+    let theirs = absent_if_denied(remote.resolve(&repo.source, reference).await)?.map(|info| info.digest);
+    if theirs.is_some_and(|theirs| theirs != digest)
+        && signatures::compare(repo, reference, &digest).await? == Overlap::Contained
+    {
         return Ok(Verdict(Same, String::new()));
     }
     let parts = blocking(move || {
         Ok::<_, StateError>(Vec::from_iter(image::with_descendants(&reader.view(), &reader.local, [digest])?))
     })
     .await?;
-    match absent_if_denied(remote.resolve(&repo.source, reference).await)?.map(|info| info.digest) {
+    match theirs {
         None => missing = Some("it has not been pushed".to_owned()),
         Some(other) if other != digest => {
             missing = Some(format!("it is {digest} here, and {other} at the remote"))

@@ -13,6 +13,7 @@ use trow_raft_types::replication::{PrimaryPosition, RuleStep, SecondaryStep};
 use trow_raft_types::{Digest, Reference, RepoName};
 
 use super::inventory::{Entry, Inventory};
+use super::primary::Known;
 use super::{Effect, Primary, SharedDifference, SharedState, acknowledgements};
 use crate::error::{CopyError, RequestError};
 use crate::finished::FinishedRule;
@@ -49,11 +50,12 @@ impl Repositories {
 async fn differences<T: Send + 'static>(
     rule: &Arc<RuleHandle>,
     primary: &Primary,
-    find: fn(&Repo, &Inventory, &Inventory) -> Result<Vec<T>, StateError>,
+    find: impl Fn(&Repo, &Inventory, &Inventory, Known) -> Result<Vec<T>, StateError> + Copy + Send + 'static,
 ) -> Result<Vec<T>, CopyError> {
     let compare = |name: RepoName| async move {
         let (repo, theirs) = (Repo::of_secondary(rule, &name), primary.inventory(&name).await?);
-        Ok(blocking(move || find(&repo, &Inventory::read(&repo.view(), &name)?, &theirs)).await?)
+        let known = primary.known();
+        Ok(blocking(move || find(&repo, &Inventory::read(&repo.view(), &name)?, &theirs, known)).await?)
     };
     let names = Repositories::compare(rule, primary).await?.differing;
     stream::iter(names).map(compare).buffered(REPOSITORIES_AT_ONCE).try_concat().await
@@ -65,8 +67,12 @@ pub(crate) async fn losses(
     shared: &dyn SharedState,
 ) -> Result<(Losses, PrimaryPosition), RequestError> {
     let primary = Primary::observed(rule.clone());
-    let mut losses = differences(rule, &primary, lost_images).await?;
     let was_in_use = was_in_use(rule)?;
+    let find = move |repo: &Repo, own: &Inventory, theirs: &Inventory, known| {
+        let returning = if was_in_use { returning_images(repo, own, theirs, known)? } else { Vec::new() };
+        Ok([lost_images(repo, own, theirs), returning].concat())
+    };
+    let mut losses = differences(rule, &primary, find).await?;
     for SharedDifference { name, effect } in shared.differences(&primary, &mut Vec::new()).await? {
         let text = match effect {
             Effect::Added => "added, even if it was deleted here",
@@ -98,7 +104,7 @@ fn was_in_use(rule: &RuleHandle) -> Result<bool, CopyError> {
         || rule.row()?.primary().is_some())
 }
 
-fn lost_images(repo: &Repo, own: &Inventory, theirs: &Inventory) -> Result<Vec<Loss>, StateError> {
+fn lost_images(repo: &Repo, own: &Inventory, theirs: &Inventory) -> Vec<Loss> {
     let lost = own.iter().filter(|(reference, entry)| theirs.digest(reference) != Some(entry.digest));
     let loss = |(reference, entry): (&Reference, Entry)| Loss {
         name: repo.item(reference.clone()).to_string(),
@@ -108,13 +114,29 @@ fn lost_images(repo: &Repo, own: &Inventory, theirs: &Inventory) -> Result<Vec<L
             "deleted".to_owned()
         },
     };
-    let (view, mut losses) = (repo.view(), Vec::from_iter(lost.map(loss)));
+    lost.map(loss).collect()
+}
+
+/// Returns the references that only the primary has, unless they are known to be new.
+fn returning_images(
+    repo: &Repo,
+    own: &Inventory,
+    theirs: &Inventory,
+    known: Known,
+) -> Result<Vec<Loss>, StateError> {
+    let (view, primary, mut losses) = (repo.view(), known.position.map(|it| it.cluster), Vec::new());
     let cluster = view.cluster()?;
     for (reference, entry) in theirs.iter().filter(|(reference, _)| !own.has(reference)) {
-        let was_here = Some(entry.order.id) == cluster || view.deleted(&repo.local, &entry.digest)?.is_some();
+        // A promoted site has everything else from this one.
+        let is_inherited = known
+            .promoted_after
+            .is_some_and(|after| Some(entry.order.id) != primary || entry.order.position < after);
+        let was_here = is_inherited
+            || Some(entry.order.id) == cluster
+            || view.deleted(&repo.local, &entry.digest)?.is_some();
         losses.extend((was_here && !repo.is_purged(&entry.digest, 0)?).then(|| Loss {
             name: repo.item(reference.clone()).to_string(),
-            effect: "added again, although it was deleted or purged here".to_owned(),
+            effect: "added, even if it was deleted or purged here".to_owned(),
         }));
     }
     Ok(losses)
@@ -159,6 +181,7 @@ pub(crate) async fn check_switchover(
             rule.rule.name
         )));
     }
+    primary.check_role().await?;
     match missing.first() {
         Some(name) => {
             Err(RequestError::Conflict(format!("{name} differs from {remote}: run the command again")))
@@ -167,7 +190,12 @@ pub(crate) async fn check_switchover(
     }
 }
 
-fn missing_images(repo: &Repo, own: &Inventory, theirs: &Inventory) -> Result<Vec<String>, StateError> {
+fn missing_images(
+    repo: &Repo,
+    own: &Inventory,
+    theirs: &Inventory,
+    _: Known,
+) -> Result<Vec<String>, StateError> {
     let mut missing = Vec::new();
     for (reference, entry) in theirs.iter().filter(|(reference, _)| !own.matches(theirs, reference)) {
         missing

@@ -28,7 +28,7 @@ pub(super) struct Extras {
     pub(super) deletable: BTreeMap<Order, Vec<Reference>>,
     /// The images that workloads use here, with their parts.
     pub(super) in_use: BTreeSet<Reference>,
-    /// The images of tags that have not moved on yet, with their parts.
+    /// The images of tags that have not moved on or been replaced yet, with their parts.
     pub(super) still_tagged: BTreeSet<Reference>,
     /// Whether the repository had queued items, which may have moved those tags since.
     had_queue: bool,
@@ -96,6 +96,13 @@ impl Extras {
             }
             Ok::<_, StateError>(found)
         };
+        // A repository keeps its newest image until another has arrived, which a full disk can delay indefinitely.
+        let images =
+            || own.iter().filter(|(one, _)| matches!(one, Reference::Tag(_)) && !attachments.contains(one));
+        if had_queue && !images().any(|(tag, _)| is_wanted(tag)) {
+            still_tagged
+                .extend(images().max_by_key(|(_, entry)| entry.order.position).map(|(tag, _)| tag.clone()));
+        }
         let in_use = with_parts(in_use)?;
         let still_tagged = &with_parts(still_tagged)? - &in_use;
         let mut deletable = BTreeMap::<_, Vec<_>>::new();

@@ -6,7 +6,13 @@ use parking_lot::Mutex;
 use trow_api_admin::types::secondary::InventoryEntry;
 use trow_api_oci::registry::blob::visible_size;
 use trow_raft_state::{Page, Position, Stamp, StateError, View};
-use trow_raft_types::{Algorithm, Digest, Hasher, PushOrder, Reference, RepoKind, RepoName, SourceOrder};
+use trow_raft_types::{
+    Algorithm, ClusterId, Digest, Hasher, PushOrder, Reference, RepoKind, RepoName, SourceOrder,
+};
+
+/// The order of every copy whose own is unknown. Those rank by their arrival, which differs at the secondary, so they
+/// must all tie there.
+const UNORDERED: SourceOrder = SourceOrder { id: ClusterId(0), position: 1 };
 
 /// The tags and manifests of one repository.
 #[derive(Default)]
@@ -123,8 +129,11 @@ fn rows(
     };
     let cluster = view.cluster()?.ok_or(StateError::Row { table: "meta" })?;
     let entry = move |tag, digest, subject, order: PushOrder| {
-        let SourceOrder { id: origin, position } =
-            order.source.unwrap_or(SourceOrder { id: cluster, position: order.index });
+        let SourceOrder { id: origin, position } = match order.source {
+            None => SourceOrder { id: cluster, position: order.index },
+            Some(source) if source.is_known() => source,
+            Some(_) => UNORDERED,
+        };
         InventoryEntry { tag, digest, subject, foreign_layers: Vec::new(), origin, position }
     };
     let tags = Page::all_from(tags_from, move |from| view.tag_rows(repo, from))

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
 use trow_api_admin::text::{pluralize, truncate};
-use trow_api_admin::types::secondary::SiteRole;
 use trow_api_spec::image::attachment::Subject;
 use trow_raft_consensus::blocking;
 use trow_raft_state::StateError;
@@ -58,11 +57,7 @@ impl Follower {
         notes.extend(self.primary.known().notes());
         self.report(undeleted?, notes).await?;
         shared.and(ages)?;
-        if self.primary.known().role == Some(SiteRole::Secondary) {
-            return Err(self
-                .primary
-                .failure("it is itself a secondary, so the lag is unknown: follow its primary instead"));
-        }
+        self.primary.check_role().await?;
         rule.commit(RuleStep::EndCatalog).await?;
         let through = rule.cx.metadata.local().applied()?;
         self.progress.lock().add(started_at, through);

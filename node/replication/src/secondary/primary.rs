@@ -11,7 +11,9 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use trow_api_admin::client::{Call, IntoCall};
 use trow_api_admin::endpoint::Json;
-use trow_api_admin::endpoints::secondary::{Acknowledge, ListInventory, ListRepositoryInventory};
+use trow_api_admin::endpoints::secondary::{
+    Acknowledge, GetSuccessor, ListInventory, ListRepositoryInventory,
+};
 use trow_api_admin::types::secondary::{PrimaryPage, SiteRole};
 use trow_cache::upstream::UpstreamError;
 use trow_raft_state::View;
@@ -40,6 +42,7 @@ pub(super) struct Known {
     /// Its latest position.
     pub(super) position: Option<PrimaryPosition>,
     pub(super) role: Option<SiteRole>,
+    pub(super) promoted_after: Option<u64>,
     pub(super) is_migrating: bool,
     /// The log index in the rule's row.
     stored: u64,
@@ -145,6 +148,7 @@ impl Primary {
             *known = Known {
                 position: Some(position),
                 role: Some(page.role),
+                promoted_after: page.promoted_after,
                 is_migrating: page.is_migrating,
                 ..*known
             };
@@ -154,6 +158,29 @@ impl Primary {
 
     fn own_id(&self) -> Result<ClusterId, CopyError> {
         self.rule.cx.metadata.local().cluster()?.ok_or(CopyError::Stale)
+    }
+
+    /// Fails unless the primary accepts changes, or is read-only in order to follow this site. Otherwise another site may
+    /// be the primary.
+    pub(super) async fn check_role(&self) -> Result<(), CopyError> {
+        let why = match self.known().role {
+            Some(SiteRole::Secondary) => {
+                "it is itself a secondary, so the lag is unknown: follow its primary instead"
+            }
+            Some(SiteRole::ReadOnly) => {
+                match self.page(|nonce| GetSuccessor { nonce }).await?.items.first() {
+                    Some(next) if next.cluster == self.own_id()? => return Ok(()),
+                    Some(_) => {
+                        "it is going to follow another site, so the lag is unknown: follow that site instead"
+                    }
+                    None => {
+                        "it is read-only, and cannot reach the site that it is going to follow: see its log"
+                    }
+                }
+            }
+            Some(SiteRole::Primary) | None => return Ok(()),
+        };
+        Err(self.failure(why))
     }
 
     /// Makes the primary record that this site has seen its current state.
@@ -231,8 +258,8 @@ impl Primary {
 impl Known {
     /// Returns what an operator should know about the primary's own state.
     pub(super) fn notes(&self) -> impl Iterator<Item = String> + use<> {
-        let read_only = "the primary is read-only, because it has a secondary rule of its own: to complete a switchover, \
-                         finish this rule";
+        let read_only = "the primary is read-only, because it has a secondary rule of its own: if that names this site, \
+                         finish this rule to complete the switchover";
         let migrating = "the primary is being migrated, and passes on only the images that it has copied";
         let notes = [(self.role == Some(SiteRole::ReadOnly), read_only), (self.is_migrating, migrating)];
         notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned())

@@ -89,9 +89,9 @@ impl Follower {
 
 fn change(view: &View, value: &SharedValue) -> Result<Option<RecordChange>, StateError> {
     match value.kind.as_str() {
-        kind if kind == Release::KIND.name.as_str() => merged(view, value, |_| true, Release::merge),
-        kind if kind == Kept::KIND.name.as_str() => merged(view, value, Kept::is_final, Kept::merge),
-        kind if kind == TagHistory::KIND.name.as_str() => merged(view, value, |_| true, TagHistory::merge),
+        kind if kind == Release::KIND.name.as_str() => merged(view, value, Some, Release::merge),
+        kind if kind == Kept::KIND.name.as_str() => merged(view, value, Kept::into_copy, Kept::merge),
+        kind if kind == TagHistory::KIND.name.as_str() => merged(view, value, Some, TagHistory::merge),
         _ => Ok(None),
     }
 }
@@ -99,11 +99,10 @@ fn change(view: &View, value: &SharedValue) -> Result<Option<RecordChange>, Stat
 fn merged<T: Record + Clone + PartialEq>(
     view: &View,
     value: &SharedValue,
-    is_shared: fn(&T) -> bool,
+    copy: fn(T) -> Option<T>,
     merge: fn(&mut T, T),
 ) -> Result<Option<RecordChange>, StateError> {
-    let Some(theirs) =
-        value.bytes().and_then(|json| serde_json::from_slice::<T>(&json).ok()).filter(is_shared)
+    let Some(theirs) = value.bytes().and_then(|json| serde_json::from_slice::<T>(&json).ok()).and_then(copy)
     else {
         return Ok(None);
     };

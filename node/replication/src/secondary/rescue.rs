@@ -30,7 +30,8 @@ fn promoted(rule: &RuleHandle) -> Result<Option<(&str, RuleRow)>, StateError> {
 
 /// Fails if the rule's remote is a former primary that has returned with an older state.
 pub(crate) async fn check_history(rule: &Arc<RuleHandle>) -> Result<(), CopyError> {
-    let Some((name, row)) = promoted(rule)? else { return Ok(()) };
+    // A rule that was never approved has seen nothing of the remote.
+    let Some((name, row)) = promoted(rule)?.filter(|(_, row)| row.primary().is_some()) else { return Ok(()) };
     let primary = Primary::observed(rule.clone());
     if !row.is_primary_behind && primary.continues(&row).await? {
         return Ok(());

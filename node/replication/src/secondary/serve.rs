@@ -2,14 +2,18 @@
 
 use std::time::{Duration, Instant};
 
-use trow_api_admin::endpoints::secondary::{ListInventory, ListReleaseAges, ListRepositoryInventory};
-use trow_api_admin::types::secondary::{InventoryEntry, PrimaryPage, RepositoryHash, SharedValue, SiteRole};
+use trow_api_admin::endpoints::secondary::{
+    GetSuccessor, ListInventory, ListReleaseAges, ListRepositoryInventory,
+};
+use trow_api_admin::types::secondary::{
+    InventoryEntry, PrimaryPage, RepositoryHash, SharedValue, SiteRole, Successor,
+};
 use trow_api_oci::migration::Rules as _;
 use trow_raft_consensus::blocking;
 use trow_raft_state::View;
 use trow_raft_types::{Reference, Rejection, RepoKind, RepoName};
 
-use super::{acknowledgements, inventory, release_ages};
+use super::{Primary, acknowledgements, inventory, release_ages};
 use crate::Replication;
 use crate::error::RequestError;
 use crate::requests::READ_TIMEOUT;
@@ -48,12 +52,29 @@ impl Replication {
                 index: view.applied()?,
                 acknowledged: acknowledgements::all(&view)?,
                 role,
+                promoted_after: view.promoted_after()?,
                 is_migrating,
                 items,
                 next,
             })
         })
         .await
+    }
+
+    /// Returns a page with the site that this cluster's `secondary` rule names, if that responds.
+    ///
+    /// # Errors
+    /// See [`Replication::primary_page`].
+    pub async fn successor(&self, query: GetSuccessor) -> Result<PrimaryPage<Successor>, RequestError> {
+        let (rule, mut found) = (self.0.metadata.read(READ_TIMEOUT).await?.secondary_rule()?, Vec::new());
+        if let Some((name, _)) = rule {
+            let remote = Primary::observed(self.unfinished_rule(&name).await?);
+            match remote.page(|nonce| ListReleaseAges { since: u64::MAX, nonce, after: None }).await {
+                Ok(page) => found.push(Successor { cluster: page.cluster }),
+                Err(cause) => tracing::warn!(rule = name, %cause, "failed to reach the next primary"),
+            }
+        }
+        self.primary_page(query.nonce, move |_| Ok((found, None))).await
     }
 
     /// Returns a page of repositories.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trow_raft_types::replication::{LocalState, WorkItem};
+use trow_raft_types::replication::{LocalState, RULES_MAX, WorkItem};
 use trow_raft_types::{Digest, Reference, Rejection, RepoName};
 
 use super::{View, unreadable};
@@ -38,6 +38,13 @@ impl View {
     /// Returns whether this cluster is a secondary.
     pub fn is_secondary(&self) -> Result<bool, StateError> {
         Ok(self.secondary_rule()?.is_some())
+    }
+
+    /// Returns the log index at which the last finished `secondary` rule was set. Until it was finished, this cluster
+    /// accepted no push.
+    pub fn promoted_after(&self) -> Result<Option<u64>, StateError> {
+        let promoted = replication::rules(&self.rows)?.into_iter().filter(|(_, rule)| rule.is_promoted());
+        Ok(promoted.map(|(_, rule)| rule.id / RULES_MAX as u64).max())
     }
 
     /// Returns the rejection of a change to what the primary determines, if this cluster is a secondary.
