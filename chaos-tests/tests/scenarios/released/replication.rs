@@ -54,9 +54,17 @@ impl Writer {
         };
         let dismisses = level >= Some(DISMISS_LEVEL.into());
         let (more, repos) = if dismisses { (", moved/gone", 2) } else { ("", 1) };
+        let mut others = String::new();
+        if level >= Some(SECONDARY_LEVEL.into()) {
+            others +=
+                "  follow: {mode: secondary, from: old}\n  publish: {mode: copy, to: old, paused: true}\n";
+            std::fs::write(&file, format!("version: 1\nrules:\n{others}"))?;
+            trow(&["replication", "set", &file.display().to_string()]).await?;
+            trow(&["replication", "promote", "follow"]).await?;
+        }
         for paused in [false, true] {
             let rule = format!("{{mode: migrate, from: old, repos: [{REPO}{more}], paused: {paused}}}");
-            std::fs::write(&file, format!("version: 1\nrules:\n  move: {rule}\n"))?;
+            std::fs::write(&file, format!("version: 1\nrules:\n  move: {rule}\n{others}"))?;
             trow(&["replication", "set", &file.display().to_string()]).await?;
             if dismisses && !paused {
                 trow(&["replication", "dismiss", "move", "moved/gone"]).await?;
@@ -74,12 +82,6 @@ impl Writer {
         if purged.is_some() {
             trow(&["delete", &format!("{REPO}:purged"), "--purge"]).await?;
             self.record.gone.push(format!("/v2/{REPO}/manifests/purged"));
-        }
-        if level >= Some(SECONDARY_LEVEL.into()) {
-            let more = "rules:\n  follow: {mode: secondary, from: old}\n  publish: {mode: copy, to: old, paused: true}";
-            std::fs::write(&file, std::fs::read_to_string(&file)?.replace("rules:", more))?;
-            trow(&["replication", "set", &file.display().to_string()]).await?;
-            trow(&["replication", "promote", "follow"]).await?;
         }
         self.keep(format!("/v2/{REPO}/manifests/copied"), copied.digest, Some(MANIFEST), None);
         let policy = administered(&self.next(), POLICY, &self.token).await?;
