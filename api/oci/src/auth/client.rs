@@ -66,7 +66,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Returns whether the requested host name is that of `url`, whatever the ports are.
+    /// Returns whether the request names the same host as `url`. Ports are ignored.
     pub(super) fn has_requested_host_of(&self, url: &str) -> bool {
         let requested =
             self.host.as_ref().and_then(|host| http::uri::Authority::try_from(host.as_bytes()).ok());
