@@ -57,7 +57,7 @@ pub struct ReplicaTotals {
     pub missing: u64,
     /// The total size of the missing blobs, in bytes.
     pub missing_bytes: u64,
-    /// Blobs that this node stores but does not own, or for which it is an away replica.
+    /// Blobs that this node stores but neither owns nor has cached, or for which it is an away replica.
     pub surplus: u64,
     /// The log index at or before which the oldest of these differences arose. It is 0 after a change of owners,
     /// which affects blobs of any age.
@@ -127,6 +127,8 @@ impl ReplicaCounter {
     /// Keeps the counts up to date. Never returns.
     pub async fn run(self) {
         let inner = &self.inner;
+        // The index records which files came from an upstream registry.
+        inner.store.indexed().await;
         let mut applied = inner.state.applied.clone();
         let mut comparison = self.new_comparison();
         loop {

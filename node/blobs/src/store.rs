@@ -152,13 +152,14 @@ impl Store {
         let copies = Arc::new(Copies::default());
         let space = Arc::new(Space::new(dir, copies.clone()));
         let index = Arc::new(index::Index::begin(&layout.index(), space.clone()));
+        let changes = Arc::<Changes>::default();
         let inner = Inner {
             ledger,
-            cached: CachedBlobs::new(is_empty, index.clone(), layout.clone(), locks.clone()),
+            cached: CachedBlobs::new(is_empty, index.clone(), layout.clone(), locks.clone(), changes.clone()),
             small: SmallBlobs::default(),
             hot_chunks: HotChunks::default(),
             bytes: byte_count::ByteCount::default(),
-            changes: Arc::default(),
+            changes,
             opening: opening::Opening::new(leftovers),
             repair_hints: broadcast::Sender::new(1024),
             quarantine,

@@ -6,6 +6,7 @@ use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
 use chaos_tests::upstream::Upstream;
 use chaos_tests::wait::until_strict;
+use rustix::process::Signal;
 
 use super::fixture::{
     CacheFixture, HERE, KEEPS, LIMIT, REPO, SCENARIO_LIMIT, holders, pull, through_three_nodes,
@@ -26,6 +27,30 @@ async fn a_pinned_image_has_two_replicas_again_after_a_drain() {
         until_strict("both remaining nodes have each blob", LIMIT, async || Ok(has_two(remaining)))
             .await
             .map(drop)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_settles_while_a_cached_image_shares_its_layers_with_a_pushed_one() {
+    through_three_nodes("shared layers", "[replication]\nfactor = 2\n", async |cache| {
+        let (client, image) = (cache.clients().remove(0), Image::random(&[1000; 30]));
+        ensure!(image.push(&client, "team/app", "1").await?.status == 201, "the push");
+        cache.until_prints("cluster wait --for settled", 0, &[]).await?;
+        cache.upstream.add(REPO, "1", &image);
+        pull(&client, HERE, "1", &image).await?;
+        let has_third = || image.blobs.iter().any(|(blob, _)| holders(&cache.cluster.nodes, blob).len() == 3);
+        until_strict("a node has cached a layer that it does not own", LIMIT, async || Ok(has_third()))
+            .await?;
+        // The wait ignores what has happened since the last log entry.
+        ensure!(image.push(&client, "team/app", "2").await?.status == 201, "the second push");
+        cache.until_prints("cluster wait --for settled --timeout 20s", 0, &[]).await?;
+        for node in &mut cache.cluster.nodes {
+            node.signal(Signal::TERM);
+            node.wait(LIMIT)?;
+        }
+        cache.cluster.start_all().await?;
+        cache.until_prints("cluster wait --for settled --timeout 20s", 0, &[]).await.map(drop)
     })
     .await;
 }

@@ -192,9 +192,7 @@ impl Comparison {
 
     fn discrepancy(&self, view: &View, digest: &Digest) -> Result<Option<Discrepancy>, StateError> {
         let owned = self.partitions[index_of(digest.partition())].owned;
-        let here = || {
-            self.store.size_of(digest).is_some() && !(owned && self.store.unreadable().is_persistent(digest))
-        };
+        let here = || self.store.size_of(digest).is_some() && is_replica(&self.store, digest, owned);
         Ok(view.blob(digest)?.and_then(|row| Discrepancy::detect(&row, owned, here(), self.state.me)))
     }
 
@@ -226,13 +224,13 @@ impl Comparison {
         }
         .into_iter()
         .collect();
-        let (me, unreadable) = (self.state.me, self.store.unreadable());
+        let (me, store) = (self.state.me, &self.store);
         for (id, rows) in due.iter().zip(rows) {
             let partition = &mut self.partitions[index_of(*id)];
             let (owned, before) = (partition.owned, partition.is_compared().then(|| partition.sum()));
             self.blobs[index_of(*id)].store(rows.len() as u64, Ordering::Relaxed);
             let wrong = |(digest, row): (Digest, BlobRow)| {
-                let here = files.contains(&digest) && !(owned && unreadable.is_persistent(&digest));
+                let here = files.contains(&digest) && is_replica(store, &digest, owned);
                 Some((digest, Discrepancy::detect(&row, owned, here, me)?))
             };
             partition.compared(rows.into_iter().filter_map(wrong));
@@ -245,6 +243,15 @@ impl Comparison {
             self.rescan.remove(id);
         }
         Ok(())
+    }
+}
+
+/// Returns whether an existing file counts as a replica. An owner's must be readable. Any other node may keep a file from
+/// an upstream registry for the cache indefinitely, so that file is not surplus.
+fn is_replica(store: &Store, digest: &Digest, owned: bool) -> bool {
+    match owned {
+        true => !store.unreadable().is_persistent(digest),
+        false => store.cached().origin(digest).is_none(),
     }
 }
 

@@ -77,6 +77,19 @@ async fn counts_follow_each_change_of_files_and_state() {
 }
 
 #[tokio::test]
+async fn a_pushed_blob_that_the_cache_has_also_fetched_is_not_surplus() {
+    let sim = Sim::new(3, 1, &[1], Planted::NONE);
+    let (bytes, digest) = blob(1);
+    sim.push(&bytes, &[1]).await;
+    sim.persist(2, &bytes).await;
+    let counting = Counting::start(&sim, 2);
+    assert_eq!(counting.audit().await, Audit { missing: 0, surplus: 1 });
+    sim.store(2).cached().set_origin(&digest, "f/docker.io/library/app".parse().unwrap());
+    assert_eq!(counting.now().await.sum, ReplicaTotals::default());
+    assert_eq!(Counting::start(&sim, 2).audit().await, Audit::default(), "a complete comparison");
+}
+
+#[tokio::test]
 async fn a_change_of_membership_compares_nothing_anew() {
     let sim = Sim::new(3, 3, &[1, 2, 3], Planted::NONE);
     let (bytes, digest) = blob(1);

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
+use trow_raft_consensus::Changes;
 use trow_raft_types::clock::millis;
 use trow_raft_types::{Digest, RepoName};
 
@@ -59,6 +60,8 @@ pub struct CachedBlobs {
     index: Arc<Index>,
     layout: Arc<Layout>,
     locks: Arc<Locks>,
+    /// The store's feed of file changes. A new origin is a change too, because the replica counts depend on it.
+    changes: Arc<Changes>,
 }
 
 impl CachedBlobs {
@@ -68,6 +71,7 @@ impl CachedBlobs {
         index: Arc<Index>,
         layout: Arc<Layout>,
         locks: Arc<Locks>,
+        changes: Arc<Changes>,
     ) -> CachedBlobs {
         let is_complete = AtomicBool::new(is_empty);
         CachedBlobs {
@@ -77,6 +81,7 @@ impl CachedBlobs {
             index,
             layout,
             locks,
+            changes,
         }
     }
 
@@ -108,6 +113,7 @@ impl CachedBlobs {
         }
         self.rows.lock().put(*digest, Row { size, accessed, indexed: accessed, origin });
         self.index.set_cached(digest, accessed);
+        self.changes.touch_blob(digest);
     }
 
     /// Removes a blob from the list, but not its file. The caller holds the digest's lock.
@@ -187,6 +193,7 @@ impl CachedBlobs {
             if let Some(row) = self.rows.lock().get_mut(digest) {
                 row.origin = Some(origin);
             }
+            self.changes.touch_blob(digest);
         }
     }
 
