@@ -43,8 +43,9 @@ async fn run(fixture: &mut CacheFixture) -> Result<()> {
         let list: serde_json::Value = serde_json::from_slice(&response.body)?;
         ensure!(list["tags"] == serde_json::json!(["v1"]), "{tags}: {response}");
     }
-    let gets = (fixture.upstream.count("GET", Kind::Manifest), fixture.upstream.count("GET", Kind::Blob));
-    ensure!(gets == (1, 1), "{gets:?}:\n{}", fixture.asked());
+    // The cache fetches the other blobs in the background, which must end before the next steps count requests.
+    fixture.until_cached(&image).await?;
+    fixture.fetched_once(REPO, &image)?;
 
     refused(fixture, &image).await?;
     mounted(fixture, &image).await
