@@ -12,6 +12,7 @@ use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
+use futures::StreamExt as _;
 use http::{Method, StatusCode};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -164,7 +165,10 @@ async fn answer(State(api): State<FakeApi>, request: Request) -> Response {
     let is_revoked = token.zip(world.revoked_token.as_ref()).is_some_and(|(sent, revoked)| sent == revoked);
     let answer = match world.refuses.or(is_revoked.then_some(401)).or(fails.then_some(500)) {
         None if is_watch && is_begun_right => {
-            return watch_all(api.clone(), format!("{}/", head.uri.path()));
+            let seconds =
+                query.split('&').find_map(|pair| pair.strip_prefix("timeoutSeconds=")?.parse().ok());
+            let timeout = seconds.map_or(Duration::MAX, Duration::from_secs);
+            return watch_all(api.clone(), format!("{}/", head.uri.path()), timeout);
         }
         None if is_watch => Err((400, "BadRequest")),
         Some(status) => Err((status, "Refused")),
@@ -182,9 +186,9 @@ async fn answer(State(api): State<FakeApi>, request: Request) -> Response {
     }
 }
 
-/// The objects directly below a path as they are, and again after each change, for as long as the client listens. Ends when the
-/// API is told to hang up.
-fn watch_all(api: FakeApi, below: String) -> Response {
+/// Streams the objects directly below a path, and then their changes. Ends after `timeout`, or when the API is told to hang
+/// up.
+fn watch_all(api: FakeApi, below: String, timeout: Duration) -> Response {
     let events = futures::stream::unfold(BTreeMap::new(), move |mut told: BTreeMap<String, Value>| {
         let (api, below) = (api.clone(), below.clone());
         async move {
@@ -225,7 +229,7 @@ fn watch_all(api: FakeApi, below: String) -> Response {
             }
         }
     });
-    Body::from_stream(events).into_response()
+    Body::from_stream(events.take_until(tokio::time::sleep(timeout))).into_response()
 }
 
 impl World {
