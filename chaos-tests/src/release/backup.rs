@@ -113,17 +113,15 @@ pub(super) fn dir(testbed: &Testbed) -> String {
 
 /// Releases the holds of interrupted backups, each of which would block garbage collection for twenty rounds.
 pub(super) async fn end_holds(testbed: &Testbed) -> Result<()> {
-    let logs: String =
-        testbed.cluster.nodes.iter().filter_map(|node| std::fs::read_to_string(&node.log).ok()).collect();
-    // Nodes may have run the previous version, which words these lines differently.
-    let logs =
-        logs.replace("a backup begins", "backup started").replace("a backup has ended", "backup ended");
-    let ids = |words: &str| {
-        logs.lines().filter_map(|line| Some(line.split_once(words)?.1.trim())).collect::<BTreeSet<_>>()
-    };
     let node = testbed.clients().pop().context("a member")?.authorized(&testbed.authorization);
-    for id in ids("backup started backup=").difference(&ids("backup ended backup=")) {
-        node.send("end a hold", node.request(Method::DELETE, &format!("/-/trow/v1/backups/{id}"))).await?;
+    // A backup that failed to start may have a hold too, if its request timed out before the hold was committed.
+    let listed = node.send("list the holds", node.request(Method::GET, "/-/trow/v1/backups")).await?;
+    ensure!(listed.ok(), "failed to list the backup holds: {}", listed.status);
+    let list: serde_json::Value = serde_json::from_slice(&listed.body)?;
+    for hold in list["holds"].as_array().context("the list of holds")? {
+        let path = format!("/-/trow/v1/backups/{}", hold["id"].as_str().context("the ID of a hold")?);
+        let released = node.send("end a hold", node.request(Method::DELETE, &path)).await?;
+        ensure!(released.ok(), "failed to release a backup hold: {}", released.status);
     }
     Ok(())
 }
