@@ -43,8 +43,10 @@ jobs:
       fail-fast: false
       matrix:
         shard:
-          - system 1/2
-          - system 2/2
+          - system 1/4
+          - system 2/4
+          - system 3/4
+          - system 4/4
           - kubernetes 1/16
           - kubernetes 2/16
           - kubernetes 3/16

@@ -22,6 +22,8 @@ BUCKETS = 64
 GSO_SIZE = 32768
 
 CONFIG = f"""
+[auth]
+anonymous_push = true
 [cache]
 high_watermark = "100%"
 low_watermark = "99%"

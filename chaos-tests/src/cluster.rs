@@ -36,7 +36,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Creates a plan for `nodes` nodes with the default settings.
+    /// Creates a plan for `nodes` nodes with the default settings. Anyone can push, unless its settings have users or
+    /// mention anonymous clients.
     pub fn of(nodes: usize) -> Self {
         Plan {
             nodes,
@@ -63,6 +64,12 @@ impl Plan {
     pub fn below(mut self, dir: PathBuf) -> Self {
         self.below = dir;
         self
+    }
+
+    fn is_open(&self) -> bool {
+        let names = self.env.iter().map(|(name, _)| name.to_lowercase());
+        let settings = names.chain([self.config.clone()]).collect::<String>();
+        !["htpasswd", "client_secret_file", "anonymous_"].iter().any(|name| settings.contains(name))
     }
 
     /// Adds a variable to every node's environment.
@@ -215,6 +222,9 @@ impl Cluster {
         let log = self.root().join(format!("{name}.log"));
         let mut node = Node::new(&name, [client, peer, ops], data_dir, command, log);
         node.env = self.plan.env.clone();
+        if self.plan.is_open() {
+            node.env.push(("TROW_AUTH_ANONYMOUS_PUSH".to_owned(), "true".to_owned()));
+        }
         Ok(node)
     }
 

@@ -278,6 +278,7 @@ pub const METRICS: &[Metric] = &[
     metric("gauge", "trow_sso_users_mass_suspended", &[], Elsewhere),
     metric("gauge", "trow_sso_users_unchecked", &[], Elsewhere),
     metric("gauge", "trow_robot_secrets_exposed", &[], Elsewhere),
+    metric("gauge", "trow_scoped_robot_expiry_timestamp_seconds", &[("robot", Robot)], Here),
     metric("gauge", "trow_scoped_robots", &[("state", OneOf(&["valid", "expiring", "expired"]))], Here),
     metric(
         "gauge",

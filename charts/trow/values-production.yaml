@@ -1,4 +1,4 @@
-# A production registry for two teams at https://registry.example.com. Anonymous pulls are denied from the first request.
+# A production registry for two teams at https://registry.example.com. Only public upstream images need no login.
 # Copy this file, replace every example.com name, and keep the copy in Git. It contains no secrets.
 #
 # It needs a LoadBalancer implementation, an OIDC provider, an S3 bucket and the Prometheus Operator's CRDs.
@@ -46,15 +46,15 @@ service:
   port: 443
   # Replace this with the networks of your clients and Kubernetes nodes.
   loadBalancerSourceRanges: [10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16]
+  # Preserves the clients' addresses for the audit log and the login limits.
+  externalTrafficPolicy: Local
 networkPolicy:
   enabled: true
 
 # People log in with single sign-on. Keep the admin token, in the Secret trow-cluster, for emergencies.
 auth:
-  anonymousPull: false
   sso:
     existingSecret: trow-sso
-    maxLoginAge: 30d
 
 # Changes to `policies` and `robots` take effect without a restart. The CLI and the console cannot change these objects.
 policies:
@@ -77,7 +77,9 @@ policies:
       - { who: ["group:team-a"], can: [manage], repos: [team-a/**] }
       - { who: ["group:team-b"], can: [manage], repos: [team-b/**] }
       - { who: [robot+team-a-ci], can: [push], repos: [team-a/**] }
-      # The pull-through cache. If you add upstream credentials, this includes the private images that they unlock.
+      # Docker cannot log in to a mirror, so the networks above get public upstream images without a login.
+      - { who: [anyone], can: [pull], repos: [f/**] }
+      # If you add upstream credentials, this includes the private images that they unlock.
       - { who: ["group:team-a", "group:team-b", robot+team-a-ci], can: [pull], repos: [f/**] }
       # All Pods share the Kubernetes nodes' account, so a Pod in any namespace can run either team's images.
       # To separate them, see docs/kubernetes/workload-identity.md.

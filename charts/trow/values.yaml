@@ -25,14 +25,14 @@ console:
 
 auth:
   existingSecret: ""         # Secret with user accounts in the key `htpasswd`. Without it, `admin` is the only user.
-  anonymousPull: true        # Allow pulls without authentication. If `false`, Kubernetes nodes need credentials too.
+  anonymousPull: true        # Allow anonymous pulls of public upstream images, and of whatever the access policy grants to `anyone`.
   catalogChallenge: false    # Ask clients to log in before they list repositories. oras and regctl need this to list private repositories.
   sessionTTL: ""             # Lifetime of a console session or a login with an OIDC token. Defaults to `12h`.
   sso:
     existingSecret: ""       # Secret with the OAuth client secret of the single sign-on provider in the key `client-secret`.
     recheckInterval: ""      # How often the provider is asked about each user. Defaults to `15m`.
     grace: ""                # How long sessions and tokens keep working while the provider is unreachable. Defaults to `72h`.
-    maxLoginAge: ""          # Longest time since a person's last login for which their sessions and tokens work, such as `30d`. No limit by default.
+    maxLoginAge: ""          # Longest time since a person's last login for which their sessions and tokens work. Defaults to `30d`.
     maxTokenTTL: ""          # Maximum lifetime of personal access tokens and of scoped robot accounts' secrets. Defaults to `365d`.
 
 access:
@@ -50,6 +50,7 @@ policies:
   confirm:
     lockout: ""              # Digest (`sha256:…`) of an access policy that removes the last administrator, to confirm it. The error in the status has the value.
     adopt: []                # Existing objects that the chart may take over, such as `robot/ci`, `trust-root/corp` or `policy/access`.
+    revive: []               # Pruned robot accounts that get their secret back, as the warning in the status names them.
 
 robots: []                   # Robot accounts. Each has a `name`, `expires` (a date or `never`) and an `existingSecret` with the output of `trow robot generate-secret`, and optionally `secretKey` (default `password`), `groups` and `overlap` (default `24h`). Removing an entry deletes the account.
 
@@ -126,7 +127,7 @@ mirror:
   runtime: containerd        # Container runtime: `containerd` or `crio`.
   path: /etc/containerd/certs.d # Host directory for the runtime's registry configuration. On k3s, use `/var/lib/rancher/k3s/agent/etc/containerd/certs.d`. With `crio`, the default is `/etc/containers`.
   namespace: ""              # Existing namespace for the DaemonSet, if Trow's namespace forbids `hostPath` volumes.
-  existingSecret: ""         # Secret of type `kubernetes.io/basic-auth` with the credentials that containerd uses for Trow.
+  existingSecret: ""         # Secret of type `kubernetes.io/basic-auth` with the credentials that containerd uses for Trow. Without it, Trow generates one for `system:mirror`.
   caSecret: ""               # Secret with `ca.crt`, if the Kubernetes nodes do not trust the certificate of `mirror.url`.
   trafficDistribution: auto  # Routing preference of the mirror's Service. `auto` is `PreferSameNode` on Kubernetes 1.34 or later. On earlier versions, or if `service.trafficDistribution` is empty, it follows that value.
   nodeSelector: {}           # Node selector for the mirror Pods, in addition to `kubernetes.io/os: linux`.
@@ -186,7 +187,8 @@ backup:
   schedule: "17 2 * * *"     # Backup schedule in cron format.
   timeZone: ""               # Time zone of the schedule, such as `Europe/Berlin`. Defaults to the controller manager's time zone.
   keep: 7                    # Number of backups to keep. Backups share their layers.
-  verify: false              # Read and verify the files of earlier backups during each backup.
+  verify: false              # Verify all files of earlier backups during each backup, instead of a thirtieth of them.
+  pruneOtherClusters: false  # Also apply `keep` to the backups of other clusters, such as the one that this cluster was restored from.
   deadlineSeconds: 72000     # Time limit of a backup, so that a stuck Job does not block later ones.
   size: 50Gi                 # Size of the backup volume. Allow for all images, plus the deleted ones in older backups.
   storageClass: ""           # StorageClass of the backup volume, if not the default. Choose storage that is independent of the data volumes.
@@ -194,6 +196,11 @@ backup:
   resources: { requests: { cpu: 100m, memory: 128Mi }, limits: { memory: 1Gi } } # Resource requests and limits of the backup and restore Pods.
   podLabels: {}              # Labels for the backup and restore Pods. They override `podLabels`.
   podAnnotations: {}         # Annotations for the backup and restore Pods. They override `podAnnotations`.
+  restore:
+    cluster: ""              # ID of the cluster whose newest backup the restore Job uses. Required if several clusters have written to the destination.
+    backup: ""               # Name or number of the backup that the restore Job uses, instead of the newest.
+    olderPolicies: false     # Restore that backup's policies and accounts, although a newer backup has other policies or is corrupt.
+    existing: ""             # `keep` or `replace`: what the restore Job does with policies and accounts of this cluster that are not declared. If empty, it lists them and fails.
 
 kubernetes:
   enabled: true              # Let Trow use the Kubernetes API. If `false`, you must provide the cluster Secret (`existingSecret` under `cluster`), and cannot use `policies` or `robots`.

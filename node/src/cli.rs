@@ -45,11 +45,11 @@ const LOGGING: &str = "Logging";
 const LOG: &str = "info";
 
 const EXIT_CODES: &str = "\
-To get started, run `trow serve` for a single node or `trow dev` for a local three-node cluster, then push to \
-127.0.0.1:5000. To use an existing registry, run `trow login HOST` and `trow ls`.
+To get started, run `trow dev` for a local three-node cluster, then push to 127.0.0.1:5000. `trow serve` runs a \
+single node. To use an existing registry, run `trow login HOST` and `trow ls`.
 
 Exit codes: 0 success; 1 failed, denied or timed out; 2 usage or configuration error; 3 server unreachable or no \
-quorum; 4 backup or restore incomplete.
+quorum; 4 backup or restore incomplete; 5 a revocation is in force, but a member has not confirmed it.
 
 Configure `trow serve` with flags, TROW_<SECTION>_<KEY> environment variables or a configuration file. See \
 docs/reference/configuration.md.";
@@ -101,6 +101,7 @@ fn report(failure: Failure) -> ExitCode {
         Failure::Usage(_) => 2,
         Failure::Unavailable(_) | Failure::Stale => 3,
         Failure::Incomplete(_) => 4,
+        Failure::Unconfirmed(_) => 5,
     };
     note(&failure);
     ExitCode::from(code)
@@ -145,6 +146,10 @@ impl Cli {
     /// Runs the command.
     pub fn run(self) -> ExitCode {
         let logging = self.logging();
+        // These commands store images, which may be private.
+        if matches!(self.command, Action::Serve(_) | Action::Dev(_) | Action::Salvage(_)) {
+            trow_raft_disk::umask::exclude_other_users();
+        }
         let done = match self.command {
             Action::Serve(serve) => serve.run(),
             Action::Dev(dev) => dev.run(&logging),

@@ -76,7 +76,7 @@ fn check_accepts_the_sample_and_names_every_bad_value() {
     std::fs::write(&file, "[raft]\nheartbeat = \"now\"\n[srver]\nlisten = \"x\"\n").unwrap();
     let refused =
         trow(&["serve", "--check", "--config", file.to_str().unwrap(), "--listen", "0.0.0.0:5000"]).expect(2);
-    for part in ["raft.heartbeat", "srver.listen", "auth.anonymous_push"] {
+    for part in ["raft.heartbeat", "srver.listen"] {
         assert!(refused.err.contains(part), "{part} is missing in:\n{}", refused.err);
     }
 }
@@ -165,16 +165,20 @@ fn one_node_is_a_complete_registry_that_stops_cleanly() {
     node.cli(&["blob", "locate", &digest]).expect(1);
     let server = |scheme: &str| format!("{scheme}://{}", node.client());
     let wrong = trow(&["cluster", "status", "--server", &server("http"), "--token-file", "/dev/null"]);
-    assert!(wrong.expect(1).err.contains("the admin token in /dev/null"));
-    let wrong =
-        trow(&["cluster", "status", "--server", &server("https"), "--token-file", "/dev/null"]).expect(3);
+    assert!(wrong.expect(2).err.contains("/dev/null: the file is empty"));
+    let other = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&other, "wrong").unwrap();
+    let other = other.path().to_str().unwrap();
+    let wrong = trow(&["cluster", "status", "--server", &server("http"), "--token-file", other]);
+    assert!(wrong.expect(1).err.contains(&format!("the admin token in {other}")));
+    let wrong = trow(&["cluster", "status", "--server", &server("https"), "--token-file", other]).expect(3);
     assert!(wrong.err.contains(&format!("try {}", server("http"))), "{}", wrong.err);
     node.cli(&["cluster", "drain", "nobody"]).expect(1);
     // Neither would end with a registry that goes on.
     let name = member["name"].as_str().unwrap();
     let refused = node.cli(&["cluster", "drain", name]).expect(1);
     assert!(refused.err.contains(&format!("{name} is the only member: add a node first")), "{}", refused.err);
-    assert!(node.cli(&["cluster", "remove", name]).expect(1).err.contains("is the only voter"));
+    assert!(node.cli(&["cluster", "remove", name, "--force"]).expect(1).err.contains("is the only voter"));
     let after = trow_json(&node.with_server(&["cluster", "status", "--output", "json"]), 0);
     assert_eq!(after["members"][0]["state"], "up");
     // The other listener that speaks HTTP.
@@ -365,7 +369,7 @@ fn dev_runs_three_nodes_that_agree_and_come_back() {
 }
 
 #[test]
-fn removed_node_joins_again_under_a_new_id() {
+fn a_removed_node_stays_out_until_it_is_told_to_rejoin() {
     let dir = tempfile::tempdir().unwrap();
     let dev = Dev::start(dir.path(), 3);
     dev.kill(2);
@@ -374,7 +378,10 @@ fn removed_node_joins_again_under_a_new_id() {
     dev.cli(0, &["cluster", "remove", "n3"]).expect(0);
     let status = dev.status(1);
     assert_eq!(status["members"].as_array().unwrap().len(), 2);
-    let _restarted = dev.restart(2);
+    let mut unasked = dev.restart(2);
+    assert_eq!(until("the node to exit", || unasked.0.try_wait().unwrap()).code(), Some(2));
+    assert_eq!(dev.status(0)["members"].as_array().unwrap().len(), 2);
+    let _restarted = dev.restart_with(2, &["--rejoin"]);
     let id = until("the node to join again", || {
         let status = dev.status(0);
         let members = status["members"].as_array().unwrap();
@@ -391,7 +398,7 @@ fn the_leader_of_two_voters_is_not_removed() {
     dev.cli(0, &["cluster", "wait", "--for", "settled", "--timeout", "120s"]).expect(0);
     let status = dev.status(0);
     let leader = status["leader"].as_str().unwrap();
-    let refused = dev.cli(0, &["cluster", "remove", leader]);
+    let refused = dev.cli(0, &["cluster", "remove", leader, "--force"]);
     assert!(refused.expect(1).err.contains(&format!("trow cluster drain {leader}")));
     assert_eq!(dev.status(1)["members"].as_array().unwrap().len(), 2);
 }

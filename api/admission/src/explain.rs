@@ -300,7 +300,7 @@ impl Explainer {
 fn may_pull(permissions: &Permissions, image: &ResolvedImage) -> bool {
     match &image.repository {
         Some(Repository::Local(repo)) => permissions.may(Verb::Pull, repo),
-        Some(Repository::Upstream(name)) => permissions.may_pull_private(name.as_stored()),
+        Some(Repository::Upstream(name)) => permissions.may_inspect(name.as_stored()),
         None => false,
     }
 }

@@ -121,7 +121,7 @@ pub(super) fn mirror_login(
         hosts.join(", ")
     );
     let remedy = "make sure that the Kubernetes nodes log in to Trow, or set `mutate: false` in a rule for these \
-                  images. If an upstream account only raises a rate limit, set public = true for that upstream";
+                  images";
     (!hosts.is_empty()).then_some((text, remedy))
 }
 

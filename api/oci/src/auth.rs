@@ -3,7 +3,7 @@
 //! [`Auth`] verifies passwords, secrets and tokens, which is all that the admin API needs. `Authenticator` adds
 //! token scopes and the authentication challenges for `/v2` clients.
 //!
-//! - Invalid credentials are rejected, even where none are required.
+//! - Invalid credentials are rejected, even where none are required. Only the mirror's count as anonymous.
 //! - The response to an unauthorized caller does not depend on the stored content.
 //! - Secrets are compared in constant time, and are never logged or sent.
 
@@ -19,8 +19,11 @@ mod fingerprint;
 mod htpasswd;
 pub mod local_logins;
 mod login;
+pub mod mirror;
 mod password_cache;
 pub mod personal_token;
+pub mod proof;
+pub mod realm;
 pub mod recipients;
 pub mod robot;
 mod scan_worker;
@@ -44,7 +47,7 @@ pub use browser_login::{CODE_PREFIX, LoginAttempt, pkce_challenge, random_text};
 pub(crate) use challenge::unauthorized;
 pub use client::{Client, InvalidNetwork, Network};
 pub use htpasswd::{Htpasswd, InvalidLine, Work};
-pub use login::{Auth, AuthParts};
+pub use login::{Auth, AuthParts, robot_accounts};
 pub(crate) use scope::Resource;
 pub use sender::Sender;
 pub use session::Session;

@@ -16,7 +16,7 @@ use trow_api_spec::UpstreamName;
 use trow_api_spec::image::imported;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::{Digest, Evidence, Reference, RepoName};
+use trow_raft_types::{Digest, Evidence, Reference, RepoName, Visibility};
 
 use crate::registry::blob::visible_size;
 use crate::registry::storage::{Blobs, ReadBlobError};
@@ -33,11 +33,11 @@ pub struct WithImports {
 
 /// The callers that a [`WithImports`] serves.
 #[derive(Clone, Copy)]
-pub(crate) enum Audience {
+enum Audience {
     /// Authenticated callers, and the node itself.
     Trusted,
-    /// Callers that have not logged in.
-    Anonymous { has_users: bool },
+    /// Callers without permission for private images. They get the imports of unknown visibility up to a log index.
+    Anonymous { public_until: u64 },
 }
 
 /// The result of looking for imported content.
@@ -54,8 +54,19 @@ impl WithImports {
         WithImports { metadata, blobs, cache, audience: Audience::Trusted }
     }
 
-    pub(crate) fn for_audience(&self, audience: Audience) -> WithImports {
-        WithImports { audience, ..self.clone() }
+    /// Returns the source for callers without permission for the private images of `name`. `public_until` is the log index
+    /// up to which imports of unknown visibility are public.
+    pub(crate) fn for_anonymous(&self, name: &UpstreamName, public_until: u64) -> WithImports {
+        // In a repository with credentials, an image is public only if that is known.
+        let (cache, public_until) = self
+            .cache
+            .public_only(name)
+            .map_or_else(|| (self.cache.clone(), public_until), |cache| (cache, 0));
+        WithImports { cache, audience: Audience::Anonymous { public_until }, ..self.clone() }
+    }
+
+    pub(crate) fn cache(&self) -> &dyn Upstreams {
+        &*self.cache
     }
 
     fn read<T>(&self, look: impl FnOnce(&View) -> Result<T, StateError>) -> Result<T, PullError> {
@@ -66,8 +77,8 @@ impl WithImports {
     }
 
     fn is_visible(&self, view: &View, repo: &RepoName, manifest: &Digest) -> Result<bool, StateError> {
-        let Audience::Anonymous { has_users } = self.audience else { return Ok(true) };
-        Ok(!imported::requires_login(imported::visibility(view, repo, manifest)?, has_users))
+        let Audience::Anonymous { public_until } = self.audience else { return Ok(true) };
+        Ok(imported::effective_visibility(view, repo, manifest, public_until)? == Visibility::Public)
     }
 
     fn find_manifest(
@@ -112,6 +123,28 @@ impl WithImports {
     }
 }
 
+/// Returns who may pull a copy of a manifest under its upstream name, apart from the access policy. `imported_in` is its
+/// repository if it was imported.
+///
+/// # Errors
+/// Fails if the metadata store cannot be read.
+pub fn visibility(
+    view: &View,
+    cache: &dyn Upstreams,
+    name: &UpstreamName,
+    (imported_in, digest): (Option<&RepoName>, &Digest),
+    public_until: u64,
+) -> Result<Visibility, StateError> {
+    Ok(match (imported_in, cache.public_only(name)) {
+        (Some(repo), Some(_)) => imported::visibility(view, repo, digest)?.unwrap_or(Visibility::Private),
+        // A user also gets the private layers that a public manifest merely lists, so that user's copy is private.
+        (None, Some(_)) => Visibility::Private,
+        (_, None) if cache.requires_auth(name) => Visibility::Private,
+        (Some(repo), None) => imported::effective_visibility(view, repo, digest, public_until)?,
+        (None, None) => Visibility::Public,
+    })
+}
+
 impl<T> Lookup<T> {
     /// Returns the error for content that the cache could not serve either.
     fn explain(&self, error: PullError) -> PullError {
@@ -126,6 +159,10 @@ impl<T> Lookup<T> {
 impl Upstreams for WithImports {
     fn requires_auth(&self, name: &UpstreamName) -> bool {
         self.cache.requires_auth(name)
+    }
+
+    fn is_offline(&self, name: &UpstreamName) -> bool {
+        self.cache.is_offline(name)
     }
 
     fn manifest<'a>(

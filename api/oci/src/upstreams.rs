@@ -1,7 +1,7 @@
 //! The trait through which the API reads content from upstream registries.
 //!
-//! A node implements it using its cache, its peers and the upstreams. The API authorizes the caller, and checks
-//! [`Upstreams::requires_auth`] first. An implementation:
+//! A node implements it using its cache, its peers and the upstreams. The API authorizes the caller, and first checks
+//! [`Upstreams::public_only`] and [`Upstreams::requires_auth`] for one without permission for private images. An implementation:
 //!
 //! - never buffers a whole blob in memory;
 //! - aborts a stream before its end if the data does not match the digest;
@@ -21,8 +21,18 @@ use crate::http::body::ByteStream;
 
 /// Provides the content of upstream registries, from the cluster's cache where possible.
 pub trait Upstreams: Send + Sync + 'static {
-    /// Returns whether the repository is fetched with credentials. If so, only authenticated callers may read it.
+    /// Returns whether the repository may have private images, which only authenticated callers may read.
     fn requires_auth(&self, name: &UpstreamName) -> bool;
+
+    /// Returns a handle that serves only the repository's public images, if each of its images has its own visibility.
+    fn public_only(&self, _name: &UpstreamName) -> Option<Arc<dyn Upstreams>> {
+        None
+    }
+
+    /// Returns whether requests to the repository's upstream are disabled.
+    fn is_offline(&self, _name: &UpstreamName) -> bool {
+        false
+    }
 
     /// Returns a separate handle for clients that use this registry as a mirror, if they are treated differently.
     fn as_mirror(&self) -> Option<Arc<dyn Upstreams>> {
@@ -183,8 +193,7 @@ pub enum PullError {
         /// A message for the client that says how long to wait.
         why: String,
     },
-    /// Authentication is required. Either the image was imported and is not public, or another node fetches the
-    /// repository with credentials that this node does not know about yet.
+    /// Authentication is required. The image was imported or fetched with credentials, and is not known to be public.
     #[error("authentication required for this private image: log in with a username and password")]
     LoginNeeded,
     /// The range lies outside the blob.

@@ -8,12 +8,14 @@ mod caller;
 mod caller_rules;
 pub mod changes;
 pub mod check;
+pub mod defaults;
 pub mod explain;
 pub mod oidc;
 mod parse;
 mod pattern;
 mod permissions;
 mod principal;
+mod private_repos;
 mod protection;
 mod restriction;
 pub mod robot;
@@ -36,9 +38,12 @@ pub use caller::{
 pub use caller_rules::CallerRule;
 pub use oidc::{LoginSettings, OidcProvider};
 pub use permissions::{Grant, Permissions};
+pub use private_repos::PrivateRepos;
 pub use restriction::Restriction;
 pub use rules::{AccessRules, AnonymousLimits};
 pub use scan_worker::ScanWorker;
+
+use trow_raft_types::{RepoName, TagPatterns};
 
 use crate::yaml::reader::Invalid;
 use crate::yaml::{self, Position, Syntax};
@@ -131,6 +136,16 @@ impl AccessPolicy {
         parse::document(&yaml::parse_document(text, syntax)?, syntax)
     }
 
+    /// Returns the patterns of the tags that are immutable in `repo`.
+    pub fn immutable_tags(&self, repo: &RepoName) -> TagPatterns {
+        let applies = |rule: &&ImmutabilityRule| {
+            repo.with_upstream_name()
+                .any(|name| rule.repos.iter().any(|pattern| pattern.matches(&name, Default::default())))
+        };
+        let rules = self.immutable.iter().filter(applies);
+        TagPatterns(rules.flat_map(|rule| rule.tags.iter().cloned()).collect())
+    }
+
     /// Returns the OIDC provider that people log in with.
     pub fn login_provider(&self) -> Option<(&OidcProvider, &LoginSettings)> {
         self.issuers.iter().find_map(|issuer| Some((issuer, issuer.login.as_ref()?)))
@@ -139,6 +154,14 @@ impl AccessPolicy {
     /// Returns whether any rule names this permission.
     pub fn grants(&self, permission: ClusterPermission) -> bool {
         self.rules.iter().any(|rule| rule.cluster.contains(&permission))
+    }
+
+    /// Returns whether any rule names `system:authenticated` or `system:mirror`.
+    pub fn names_system_subjects(&self) -> bool {
+        self.rules
+            .iter()
+            .flat_map(|rule| &rule.who)
+            .any(|who| matches!(who, Principal::Authenticated | Principal::Mirror))
     }
 
     /// Returns whether any rule grants `manage`.

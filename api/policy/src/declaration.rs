@@ -50,6 +50,8 @@ pub struct Declaration {
     pub confirmed_lockout: Option<Digest>,
     /// The objects that may be adopted, although they have another source or were made by hand.
     pub adopted: BTreeSet<ObjectName>,
+    /// The confirmations with which the secrets of pruned accounts become valid again.
+    pub revived: BTreeSet<String>,
 }
 
 /// A declared robot account.

@@ -246,11 +246,35 @@ impl Rule {
             |patterns: &[String], tag: &Tag| patterns.iter().any(|one| wildcard_match(one, tag.as_str()));
         images.retain(|tag| matches(wanted, tag) && !matches(except, tag));
         // `-` sorts below all other characters of a tag and `~` above them, so this moves only `X-suffix` below `X`.
-        let mut ranked: Vec<_> = images.into_iter().map(|tag| (format!("{tag}-~"), tag)).collect();
-        ranked.sort_by(|a, b| natural::compare(&b.0, &a.0));
-        let images = ranked.into_iter().take(highest.unwrap_or(usize::MAX)).map(|(_, tag)| tag).collect();
+        let rank = |tag: Tag| {
+            let (kind, text) = classify(tag.as_str());
+            (kind, format!("{text}-~"), tag)
+        };
+        let mut ranked: Vec<_> = images.into_iter().map(rank).collect();
+        ranked.sort_by(|a, b| b.0.cmp(&a.0).then_with(|| natural::compare(&b.1, &a.1)));
+        let images = ranked.into_iter().take(highest.unwrap_or(usize::MAX)).map(|(.., tag)| tag).collect();
         (images, attachments)
     }
+}
+
+/// The kinds of tags, in ascending rank.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum TagKind {
+    /// Such as `latest` and `9f3a2bc`.
+    Name,
+    /// A date, a timestamp or a commit without letters.
+    LongNumber,
+    Version,
+}
+
+/// Returns the kind of a tag, and the text by which it ranks among those.
+fn classify(tag: &str) -> (TagKind, &str) {
+    let version = tag.strip_prefix(['v', 'V']).unwrap_or(tag);
+    let number = version.split(['.', '-', '_']).next().unwrap_or_default();
+    if number.is_empty() || !number.bytes().all(|byte| byte.is_ascii_digit()) {
+        return (TagKind::Name, tag);
+    }
+    (if number.len() < 7 { TagKind::Version } else { TagKind::LongNumber }, version)
 }
 
 /// Replaces the leading path components `from` with `to`.

@@ -4,6 +4,7 @@
 //! `delete` rule selects are deleted. An image is kept if a `keep` rule selects it, if it is in use, or if a
 //! kept manifest refers to it.
 
+pub mod immutable;
 mod order;
 mod parse;
 pub mod plan;

@@ -16,6 +16,7 @@
 pub mod attachment;
 pub mod contents;
 pub mod imported;
+pub mod incomplete;
 mod layers;
 
 use std::collections::BTreeSet;
@@ -73,4 +74,37 @@ pub fn with_parents(view: &View, repo: &RepoName, digest: Digest) -> Result<Vec<
         next.extend(view.parents(repo, &digest)?.into_iter().filter(|parent| seen.insert(*parent)));
     }
     Ok(found)
+}
+
+/// Returns the names by which clients pull a manifest: its tags and those of its indexes, or else its digest.
+///
+/// # Errors
+/// Fails if the metadata store cannot be read.
+pub fn names(view: &View, repo: &RepoName, digest: Digest) -> Result<BTreeSet<String>, StateError> {
+    let mut names = BTreeSet::new();
+    for manifest in with_parents(view, repo, digest)? {
+        names.extend(view.tags_of(repo, &manifest)?.iter().map(|tag| format!("{repo}:{tag}")));
+    }
+    if names.is_empty() && view.manifest(repo, &digest)?.is_some() {
+        names.insert(format!("{repo}@{digest}"));
+    }
+    Ok(names)
+}
+
+/// Returns why a manifest cannot be deleted, if an index needs it.
+///
+/// # Errors
+/// Fails if the metadata store cannot be read.
+pub fn needed_message(view: &View, repo: &RepoName, digest: &Digest) -> Result<Option<String>, StateError> {
+    if repo.is_cached() || view.manifest(repo, digest)?.is_none() {
+        return Ok(None);
+    }
+    let Some(index) = view.index_needing(repo, digest)? else { return Ok(None) };
+    let by_digest = format!("{repo}@{index}");
+    let tagged = names(view, repo, index)?.pop_first().filter(|name| *name != by_digest);
+    let tagged = tagged.map(|name| format!(" ({name})")).unwrap_or_default();
+    Ok(Some(format!(
+        "the index {by_digest}{tagged} lists this manifest and could not be pulled without it: delete only the \
+         manifest's tag, as `crane delete` and `trow delete` do, or delete the index first"
+    )))
 }

@@ -166,7 +166,7 @@ impl Fault {
             }
             Hold::Removed { comes_back: true } => {
                 testbed.kill(node);
-                testbed.start(node)?;
+                member::rejoin(testbed, node)?;
             }
             Hold::Removed { comes_back: false } => testbed.wipe(node)?,
             Hold::Rotten(..) | Hold::WrongState | Hold::Starting | Hold::Draining => return Ok(false),

@@ -16,6 +16,8 @@ pub enum Guard {
         /// The password.
         password: String,
     },
+    /// Like the inner guard, but anyone can read these repositories.
+    Except(Box<Guard>, Vec<String>),
     /// A bearer token for the repository, issued by the token service.
     Bearer {
         /// The URL of the token service. For the built-in one, use [`Guard::REALM`] at the registry's address.
@@ -35,6 +37,7 @@ impl Guard {
     /// Returns the `WWW-Authenticate` challenge for `repo`.
     pub(crate) fn challenge(&self, repo: &str) -> String {
         match self {
+            Guard::Except(guard, _) => guard.challenge(repo),
             Guard::Basic { .. } => "Basic realm=\"upstream\"".to_owned(),
             Guard::Bearer { realm, .. } => {
                 format!("Bearer realm=\"{realm}\",service=\"upstream\",scope=\"{}\"", scope(repo))
@@ -45,6 +48,9 @@ impl Guard {
     /// Whether this `Authorization` header grants access to `repo`.
     pub(crate) fn lets_in(&self, authorization: Option<&str>, repo: &str, tokens: &Tokens) -> bool {
         match self {
+            Guard::Except(guard, public) => {
+                public.iter().any(|it| it == repo) || guard.lets_in(authorization, repo, tokens)
+            }
             Guard::Basic { user, password } => authorization == Some(&basic(user, password)),
             Guard::Bearer { .. } => {
                 let token = authorization.and_then(|text| text.strip_prefix("Bearer "));
@@ -56,6 +62,7 @@ impl Guard {
     /// Whether a request with this `Authorization` header is issued a token.
     pub(crate) fn gives_token(&self, authorization: Option<&str>) -> bool {
         match self {
+            Guard::Except(guard, _) => guard.gives_token(authorization),
             Guard::Basic { .. } => false,
             Guard::Bearer { user: None, .. } => true,
             Guard::Bearer { user: Some((user, password)), .. } => {

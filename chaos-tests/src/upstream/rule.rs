@@ -85,6 +85,7 @@ pub struct Rule {
     method: Option<&'static str>,
     kind: Option<Kind>,
     part: String,
+    skipped: Arc<AtomicU64>,
     left: Arc<AtomicU64>,
     pub(super) effect: Effect,
 }
@@ -96,6 +97,7 @@ impl Rule {
             method: None,
             kind: None,
             part: String::new(),
+            skipped: Arc::default(),
             left: Arc::new(AtomicU64::new(u64::MAX)),
             effect,
         }
@@ -125,12 +127,19 @@ impl Rule {
         self
     }
 
+    /// Exempts the first `times` matching requests.
+    pub fn after(self, times: u64) -> Self {
+        self.skipped.store(times, Ordering::Relaxed);
+        self
+    }
+
     /// Whether the rule applies to this request. A match uses up one of its remaining applications.
     pub(super) fn takes(&self, seen: &LoggedRequest) -> bool {
         let fits = self.method.is_none_or(|method| seen.method == method)
             && self.kind.is_none_or(|kind| seen.kind == kind)
             && seen.target.contains(&self.part);
         let spent = |left: u64| left.checked_sub(1);
-        fits && self.left.try_update(Ordering::Relaxed, Ordering::Relaxed, spent).is_ok()
+        fits && self.skipped.try_update(Ordering::Relaxed, Ordering::Relaxed, spent).is_err()
+            && self.left.try_update(Ordering::Relaxed, Ordering::Relaxed, spent).is_ok()
     }
 }

@@ -89,3 +89,14 @@ fn settings_too_large_for_an_annotation_are_rejected() {
     let why = helm.run(&["template", text_of(&chart()), "--values", text_of(file.path())]).unwrap_err();
     assert!(why.contains("250 KiB"), "{why}");
 }
+
+#[test]
+fn config_adds_to_the_settings_of_other_values_at_every_depth() {
+    let Some(helm) = Helm::new() else { return };
+    let values = "auth.sso.existingSecret=sso,config=auth.sso.check_earlier_logins = false";
+    let settings = block(&pod_template(&helm, "statefulset", values), "trow.io/settings");
+    assert!(
+        settings.contains("client_secret_file") && settings.contains("check_earlier_logins = false"),
+        "{settings}"
+    );
+}

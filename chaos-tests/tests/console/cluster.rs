@@ -119,7 +119,7 @@ async fn members() -> Result<()> {
     browser.press("Drain or remove a node").await?;
     browser.check_page("nodes").await?;
     browser.press("Remove n3").await?;
-    ensure!(browser.text("main").await?.contains("n3 is reachable, so its replicas can be moved first"));
+    ensure!(browser.text("main").await?.contains("n3 is reachable, so its replicas are moved first"));
     browser.press("Remove n3").await?;
     headline(&browser, "Each image is on only 2 disks: add 1 node.").await?;
 
@@ -132,7 +132,7 @@ async fn members() -> Result<()> {
     browser.reload().await?;
     let lately = browser.text("table.log").await?;
     ensure!(
-        lately.contains("n2 started draining by admin") && lately.contains("n3 was removed by admin"),
+        lately.contains("n2 started draining by admin") && lately.contains("n3 started draining by admin"),
         "{lately}"
     );
     let trail =

@@ -102,8 +102,8 @@ async fn all_volumes(kubernetes: Kubernetes) -> Result<()> {
     trow.kubectl("create job again --from=cronjob/trow-restore").await?;
     let (succeeded, log) = ended(&trow, "again").await?;
     ensure!(
-        !succeeded && log.contains("this cluster already has images"),
-        "a cluster with images was not refused"
+        !succeeded && log.contains("several clusters have written"),
+        "the restore has chosen between the backups of two clusters"
     );
     audit::everything(&trow.nodes().await?, &acked).await
 }

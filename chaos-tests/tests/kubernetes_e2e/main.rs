@@ -18,6 +18,7 @@ mod newcomer;
 mod outage;
 mod pods;
 mod policy;
+mod private;
 mod production;
 mod recover;
 mod retention;

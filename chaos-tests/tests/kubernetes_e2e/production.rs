@@ -70,7 +70,7 @@ impl Registry {
         Ok(values)
     }
 
-    /// Installs the chart, and checks that no Pod serves an anonymous pull at any time.
+    /// Installs the chart, and checks that no Pod serves a team's image anonymously at any time.
     async fn install(&self) -> Result<()> {
         let file = self.trow.kubernetes().scratch().join("overrides.yaml");
         std::fs::write(&file, OVERRIDES)?;
@@ -148,6 +148,9 @@ async fn production(kubernetes: Kubernetes) -> Result<()> {
     trow.expect_output(&format!("exec trow-0 -- trow vulns {}", LOG4SHELL.id), "log4j-core").await?;
     trow.expect_output("exec trow-0 -- trow access who-can team-a/app", "Kubernetes:trow/trow-scan").await?;
     trow.expect_output("get events", "DeclarationApplied").await?;
+    let anyone = trow.trow("access explain anonymous f/docker.io/library/nginx --output json").await?;
+    let pull = &serde_json::from_str::<Value>(&anyone)?["caller"]["verbs"][0];
+    ensure!(pull["allowed"] == true, "Docker cannot use the mirror: {anyone}");
 
     let mut values = Registry::values()?;
     let rules = values["policies"]["access"]["rules"].as_array_mut().context("the policy has rules")?;

@@ -43,7 +43,6 @@ async fn images_and_settings_survive_an_upgrade_and_images_a_purge() -> Result<(
     Layout::multi(&given.join("image"), "v1")?;
     let install = format!("dpkg --install /mnt/{}", package(&given)?);
     let machine = Machine::start(scratch.path()).await?;
-    let pull = "skopeo copy --all --src-tls-verify=false docker://127.0.0.1:5000/app:1 oci:/tmp/pulled:v1";
 
     machine.run(&install).await?;
     machine.run("systemctl status trow").await.context("the package did not start the service")?;
@@ -57,7 +56,12 @@ async fn images_and_settings_survive_an_upgrade_and_images_a_purge() -> Result<(
     );
     machine.works("trow cluster status").await?;
     let image = "--dest-tls-verify=false oci:/mnt/image:v1 docker://127.0.0.1:5000/app:1";
-    machine.run(&format!("skopeo copy --all {image}")).await?;
+    ensure!(machine.run(&format!("skopeo copy --all {image}")).await.is_err(), "anyone can push");
+    let login = format!("admin:{}", machine.run("cat /var/lib/trow/cluster/admin.token").await?.trim());
+    machine.run(&format!("skopeo copy --all --dest-creds={login} {image}")).await?;
+    let pull = &format!(
+        "skopeo copy --all --src-creds={login} --src-tls-verify=false docker://127.0.0.1:5000/app:1 oci:/tmp/pulled:v1"
+    );
 
     let process = "systemctl show --property=MainPID --value trow";
     let before = machine.run(process).await?;

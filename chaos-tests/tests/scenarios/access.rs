@@ -1,6 +1,7 @@
 //! Repository permissions, robot accounts and immutable tags, on real nodes.
 
 mod commands;
+mod defaults;
 mod history;
 mod robots;
 mod table;

@@ -204,7 +204,7 @@ async fn pruning_deletes_only_what_the_source_itself_declared() {
         git.write("all.yaml", "source: other\nrobots: []\npolicies: { trustRoots: [], pins: [] }")?;
         git.apply(0, "--prune", "no changes").await?;
         git.write("all.yaml", &format!("source: git\npolicies: {{ {image} }}"))?;
-        git.apply(0, "", "no changes").await?;
+        git.apply(1, "", "robot/ci belongs to the source git, which no longer declares it").await?;
         git.apply(1, "--prune", "`robots` is missing").await?;
 
         git.trow.expect_exit(0, "cache unpin nginx:again").await?;
@@ -318,6 +318,52 @@ async fn concurrent_runs_leave_the_state_of_one_of_them() {
             tokio::try_join!(apply("one"), apply("other"))?;
             ensure!(git.upload("prod", "first").await? == 403);
         }
+        git.trow.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pruned_secret_returns_only_with_a_new_confirmation_and_a_deleted_one_never() {
+    scenario("apply-revoked", LIMIT, async {
+        let git = Repository::start(1).await?;
+        git.write("access.yaml", "rules: [{who: [robot+ci], can: [push], repos: [shop/**]}]")?;
+        let declare = |robots: &str, revive: &str| {
+            git.write(
+                "trow.yaml",
+                &format!("source: git\nrobots: [{robots}]\npolicies: {{confirm: {{revive: [{revive}]}}}}"),
+            )
+        };
+        let ci = "{name: ci, expires: never, secretFile: first}";
+        declare(ci, "")?;
+        git.apply(0, "", "robot/ci").await?;
+        declare("", "")?;
+        git.apply(1, "", "robot/ci belongs to the source git, which no longer declares it").await?;
+        ensure!(git.upload("shop/web", "first").await? == 202);
+        git.apply(0, "--prune", "robot/ci").await?;
+
+        declare(ci, "")?;
+        let output = git.trow.expect_exit(0, &format!("apply {}", git.dir.display())).await?;
+        let confirmation =
+            output.split(' ').find(|word| word.starts_with("robot/ci@")).context(output.clone())?;
+        ensure!(git.upload("shop/web", "first").await? == 401);
+        declare(ci, confirmation)?;
+        git.apply(0, "", "robot/ci").await?;
+        ensure!(git.upload("shop/web", "first").await? == 202);
+
+        // A rollback to the confirming values does not undo a later pruning.
+        declare("", "")?;
+        git.apply(0, "--prune", "robot/ci").await?;
+        declare(ci, confirmation)?;
+        git.apply(0, "", "was revoked when its account was pruned").await?;
+        ensure!(git.upload("shop/web", "first").await? == 401);
+
+        declare(&ci.replace("first", "second"), "")?;
+        git.apply(0, "", "robot/ci").await?;
+        ensure!(git.upload("shop/web", "second").await? == 202);
+        git.trow.expect_exit(0, "robot delete ci").await?;
+        git.apply(0, "", "stays rejected").await?;
+        ensure!(git.upload("shop/web", "second").await? == 401);
         git.trow.done()
     })
     .await;

@@ -2,14 +2,17 @@
 
 mod existing;
 mod full_disk;
+mod imported;
 mod interrupted;
 mod lost_blobs;
+mod lost_platforms;
 mod meanwhile;
+mod older_policies;
 mod pruning;
-mod released;
 mod round_trip;
 mod s3;
 mod two_clusters;
+mod verified;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,20 +22,11 @@ use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::link::Link;
 use chaos_tests::test_cluster::{TestCluster, WAIT_LIMIT};
 use chaos_tests::wait::until;
-use serde_json::Value;
 use tokio::process::{Child, Command};
 use trow_raft_types::Digest;
 
 fn file(dir: &Path, digest: &Digest) -> PathBuf {
     dir.join("blobs/sha256").join(digest.hex())
-}
-
-/// Makes a backup look as if it had begun long ago.
-fn backdate(dir: &Path, backup: &Value) -> Result<()> {
-    let path = dir.join(format!("trow-backups/{}.json", backup["name"].as_str().unwrap_or_default()));
-    let mut description: Value = serde_json::from_slice(&std::fs::read(&path)?)?;
-    description["began_at"] = "2020-01-01T00:00:00Z".into();
-    Ok(std::fs::write(path, description.to_string())?)
 }
 
 /// Returns a cluster with webhooks, so that it stores a sealed secret: their CA.

@@ -58,7 +58,7 @@ enum Version {
 }
 
 async fn upgraded_one_by_one() -> Result<()> {
-    let mut cluster = Cluster::start(Plan::of(3)).await?;
+    let mut cluster = Cluster::start(Plan::of(3).env(LEVEL_DELAY, "0s")).await?;
     let mut acked = Vec::new();
     push(&cluster, 0, &mut acked).await?;
     level(&cluster, 0, NOW, [NOW, NOW, NOW]).await?;
@@ -134,7 +134,7 @@ async fn upgraded_one_by_one() -> Result<()> {
 }
 
 async fn unknown_command() -> Result<()> {
-    let mut cluster = Cluster::prepare(Plan::of(3)).await?;
+    let mut cluster = Cluster::prepare(Plan::of(3).env(LEVEL_DELAY, "0s")).await?;
     for node in &mut cluster.nodes[..2] {
         run_by(node, Version::Next);
     }

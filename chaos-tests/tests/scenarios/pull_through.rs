@@ -19,6 +19,7 @@ mod moved;
 mod names;
 pub mod private;
 mod protected;
+mod public;
 mod registries;
 mod settings;
 mod space;

@@ -106,3 +106,12 @@ Kubernetes knows only the name PreferClose before 1.34, and later versions warn 
 {{- $ipv6 := or (has "IPv6" ($service.ipFamilies | default list)) (hasSuffix "DualStack" ($service.ipFamilyPolicy | default "")) -}}
 {{- ternary "[::]" "0.0.0.0" $ipv6 -}}
 {{- end }}
+
+{{/* The `<namespace>/<name>` of the Secret in which Trow generates the mirror's credential, or nothing if it does not. */}}
+{{- define "trow.mirrorSecret" -}}
+{{- with .Values.mirror -}}
+{{- if and .enabled $.Values.kubernetes.enabled (eq .runtime "containerd") (not .existingSecret) -}}
+{{- printf "%s/%s-mirror-login" (default $.Release.Namespace .namespace) (include "trow.name" $) -}}
+{{- end -}}
+{{- end -}}
+{{- end }}

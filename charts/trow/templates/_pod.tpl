@@ -58,6 +58,20 @@ containers:
       - name: SCAN_WORKER_AUDIENCE
         value: {{ include "trow.scanAudience" . | quote }}
       {{- end }}
+      {{- with include "trow.mirrorSecret" . }}
+      - name: MIRROR_SECRET
+        value: {{ quote . }}
+      - name: MIRROR_ACCOUNT
+        value: system:mirror
+      {{- end }}
+      {{- /* `trow cache check` evaluates this account. A Pod cannot read a Secret in another namespace. */}}
+      {{- with .Values.mirror }}
+      {{- if and .enabled .existingSecret (eq .runtime "containerd") (eq (default $.Release.Namespace .namespace) $.Release.Namespace) }}
+      - name: MIRROR_ACCOUNT
+        valueFrom:
+          secretKeyRef: { name: {{ quote .existingSecret }}, key: username, optional: true }
+      {{- end }}
+      {{- end }}
       {{- include "trow.env" . | nindent 6 }}
     {{- with .Values.extraEnvFrom }}
     envFrom:

@@ -37,9 +37,11 @@ Settings that have two names use the older one, which every version of the image
   {{- if include "trow.writesWebhook" $.root }}{{ $_ := set $kubernetes "webhooks" "/config/webhooks.yaml" }}{{ end -}}
   {{- if and .access (not .access.roles) }}{{ $_ := set $kubernetes "roles" false }}{{ end -}}
   {{- $_ := set $settings "kubernetes" $kubernetes -}}
-  {{- if (.retention).running }}{{ $_ := set $settings "retention" (dict "running" true) }}{{ end -}}
+  {{- $_ := set $settings "retention" (dict "running" (not (not (.retention).running))) -}}
 {{- else -}}
   {{- $_ := set $cluster "bootstrap_expect" (int .kubernetes.expect) -}}
+  {{- /* A scale-up may start a drained node on its old volume. */ -}}
+  {{- $_ := set $cluster "rejoin" true -}}
 {{- end -}}
 {{- range $section, $values := dict "cache" .cache "gc" .gc "scrub" .scrub -}}
   {{- range $key, $value := $values -}}
@@ -90,29 +92,33 @@ Settings that have two names use the older one, which every version of the image
 {{- with $remotes }}{{ $_ := set $settings "remote" . }}{{ end -}}
 {{- $own := fromToml .config -}}
 {{- if kindIs "string" $own.Error }}{{ fail (printf "config: invalid TOML: %s" $own.Error) }}{{ end -}}
-{{- range $section, $lines := $own -}}
-  {{- $there := get $settings $section -}}
-  {{- if and (kindIs "map" $lines) (kindIs "map" $there) -}}
-    {{- range $key, $value := $lines -}}
-      {{- /* A table in `config` adds to the remote of that name, whose endpoint and files come from the values. */ -}}
-      {{- if and (eq $section "remote") (hasKey $there $key) (kindIs "map" $value) -}}
-        {{- range $setting, $given := $value }}{{ $_ := set (get $there $key) $setting $given }}{{ end -}}
-      {{- else -}}
-        {{- $_ := set $there $key $value -}}
-      {{- end -}}
-    {{- end -}}
-  {{- else -}}
-    {{- $_ := set $settings $section $lines -}}
-  {{- end -}}
-{{- end -}}
-{{- /* An ingress ends TLS, and clients that log in must be told to come back by HTTPS. */ -}}
+{{- include "trow.mergeSettings" (list $settings $own) -}}
+{{- /*
+Clients that log in send their password to the token URL of the host that they have requested. An Ingress terminates TLS.
+With `extra_realms`, any other client gets this node's own URL, so that the mirror never needs the Ingress.
+*/ -}}
+{{- $realms := list -}}
 {{- if and .ingress.enabled .ingress.tlsSecret .ingress.host (not (hasKey $auth "realm")) (not (hasKey $server "trusted_proxies")) -}}
   {{- $_ := set $auth "realm" (printf "https://%s/v2/token" .ingress.host) -}}
-  {{- range .ingress.extraHosts -}}
-    {{- $_ := set $auth "extra_realms" (append (get $auth "extra_realms" | default list) (printf "https://%s/v2/token" .)) -}}
-  {{- end -}}
+  {{- range prepend (.ingress.extraHosts | default list) .ingress.host }}{{ $realms = append $realms (printf "https://%s/v2/token" .) }}{{ end -}}
 {{- end -}}
+{{- if and .mirror.enabled .mirror.url (not .tls.existingSecret) (or $realms (not (hasKey $auth "realm"))) (not (contains "$(" .mirror.url)) -}}
+  {{- $realms = append $realms (printf "%s/v2/token" (trimSuffix "/" .mirror.url)) -}}
+{{- end -}}
+{{- with $realms }}{{ $_ := set $auth "extra_realms" (concat (get $auth "extra_realms" | default list) . | uniq) }}{{ end -}}
 {{- toToml $settings -}}
+{{- end -}}
+{{- end }}
+
+{{/* Merges the second table into the first, at every depth. Unlike with `mergeOverwrite`, false and empty values win too. */}}
+{{- define "trow.mergeSettings" -}}
+{{- $into := first . -}}
+{{- range $key, $value := last . -}}
+  {{- if and (kindIs "map" $value) (kindIs "map" (get $into $key)) -}}
+    {{- include "trow.mergeSettings" (list (get $into $key) $value) -}}
+  {{- else -}}
+    {{- $_ := set $into $key $value -}}
+  {{- end -}}
 {{- end -}}
 {{- end }}
 

@@ -15,6 +15,16 @@
 {{- if and $backup.url $backup.instanceRole }}{{ $location = append $location "--instance-role" }}{{ end }}
 {{- $args := concat (list "backup") $location (list (printf "--keep=%d" (int $backup.keep))) }}
 {{- if $backup.verify }}{{ $args = append $args "--verify" }}{{ end }}
+{{- if $backup.pruneOtherClusters }}{{ $args = append $args "--prune-other-clusters" }}{{ end }}
+{{- $restore := default dict $backup.restore }}
+{{- if and $restore.cluster $restore.backup }}
+{{- fail "backup.restore.cluster and backup.restore.backup each select a backup: set only one" }}
+{{- end }}
+{{- $restoreArgs := concat (list "restore") $location }}
+{{- with $restore.cluster }}{{ $restoreArgs = append $restoreArgs (print "--cluster=" .) }}{{ end }}
+{{- with $restore.backup }}{{ $restoreArgs = append $restoreArgs (print "--backup=" .) }}{{ end }}
+{{- if $restore.olderPolicies }}{{ $restoreArgs = append $restoreArgs "--older-policies" }}{{ end }}
+{{- with $restore.existing }}{{ $restoreArgs = append $restoreArgs (ternary "--keep-existing" "--yes" (eq . "keep")) }}{{ end }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -35,7 +45,7 @@ spec:
     {{- end }}
     spec:
       backoffLimit: 3
-      # Exit code 4 is an incomplete backup: the cluster has lost blobs, which a retry cannot change.
+      # Exit code 4 is an incomplete backup: the cluster has lost blobs or platforms, which a retry cannot change.
       podFailurePolicy:
         rules:
           - action: FailJob
@@ -67,7 +77,7 @@ spec:
       # Do not retry, so that the operator sees the first error.
       backoffLimit: 0
       template:
-        {{- include "trow.backupPod" (dict "root" . "component" "restore" "args" (concat (list "restore") $location) "server" $firstPod "readOnly" true) | nindent 8 }}
+        {{- include "trow.backupPod" (dict "root" . "component" "restore" "args" $restoreArgs "server" $firstPod "readOnly" true) | nindent 8 }}
 {{- if not (or $backup.existingClaim $backup.url) }}
 ---
 apiVersion: v1

@@ -23,6 +23,44 @@
 {{- $missing := (include "trow.missingDefaults" . | fromYaml).mirror | default dict }}
 {{- $path := .Values.mirror.path }}
 {{- if and (eq .Values.mirror.runtime "crio") (eq $path "/etc/containerd/certs.d") }}{{ $path = "/etc/containers" }}{{ end }}
+{{- $login := include "trow.mirrorSecret" . }}
+{{- if $login }}
+# Trow generates the hosts' credential in this Secret. To rotate it, remove the key `password`.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ base $login }}
+  namespace: {{ $namespace }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ base $login }}
+  namespace: {{ $namespace }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
+rules:
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [{{ base $login }}]
+    verbs: [get, patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ base $login }}
+  namespace: {{ $namespace }}
+  {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: {{ base $login }}
+subjects:
+  - kind: ServiceAccount
+    name: {{ include "trow.serviceAccount" . }}
+    namespace: {{ .Release.Namespace }}
+---
+{{- end }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -46,6 +84,12 @@ rules:
     resources: [namespaces]
     resourceNames: [{{ quote $namespace }}]
     verbs: [get]
+  {{- with $login }}
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [{{ base . }}]
+    verbs: [list, watch]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -137,6 +181,10 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.hostIP
+            {{- with $login }}
+            - name: MIRROR_SECRET
+              value: {{ quote . }}
+            {{- end }}
             {{- with .Values.mirror.existingSecret }}
             - name: USERNAME
               valueFrom:

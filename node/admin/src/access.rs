@@ -4,6 +4,8 @@
 
 mod explain;
 mod logins;
+mod proofs;
+mod warnings;
 
 use std::time::{Duration, Instant};
 
@@ -25,12 +27,15 @@ use trow_api_policy::image_policy::{Invalid, LENGTH_MAX};
 use trow_api_spec::Prefixes;
 use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::{PolicyKind, StateError, View};
-use trow_raft_types::command::{ACCESS_LEVEL, CREDENTIALS_LEVEL, RECORDS_LEVEL, SCAN_LEVEL, SECONDARY_LEVEL};
+use trow_raft_types::command::{
+    ACCESS_LEVEL, CREDENTIALS_LEVEL, RECORDS_LEVEL, SAFE_DEFAULTS_LEVEL, SCAN_LEVEL, SECONDARY_LEVEL,
+};
 use trow_raft_types::{Applied, Command, Outcome, Rejection};
 
 use super::error::AdminError;
 use super::metadata::{
     READ_BEFORE_WRITE_TIMEOUT, accepted, commit, commit_response, propagate_access, read_or_stale,
+    revocation_response,
 };
 use super::request::{self, Request};
 use super::revisions;
@@ -38,6 +43,8 @@ use super::robots::scoped::{manager_changes, manager_gains};
 use super::router::Scope;
 use crate::apply::manual::ManualChange;
 use crate::metadata::Committed;
+
+pub use warnings::AccessWarnings;
 
 /// The time limit for comparing the permissions of two policies.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(2);
@@ -51,6 +58,7 @@ pub(crate) fn routes(routes: &mut Scope<'_, Prefixes>) {
     routes.add(explain::identity);
     routes.add(log_out);
     routes.add(logins::end);
+    routes.add(proofs::get);
 }
 
 async fn get(r: Request<GetAccessPolicy, Prefixes>) -> Result<PolicyResponse, AdminError> {
@@ -170,6 +178,13 @@ pub(crate) async fn parse_supported(metadata: &Metadata, text: &str) -> Result<A
             ))
         })?;
     }
+    if document.names_system_subjects() {
+        metadata.check_level(SAFE_DEFAULTS_LEVEL).map_err(|error| {
+            AdminError::Conflict(format!(
+                "the access policy was not set, because it names system:authenticated or system:mirror: {error}"
+            ))
+        })?;
+    }
     Ok(document)
 }
 
@@ -258,9 +273,12 @@ async fn set(r: Request<SetAccessPolicy, Prefixes>) -> Result<Committed<SetPolic
         validate(&r.auth, &r.state, caller, &text, None).await?.confirm(caller.caller(), query.force)?;
     warnings.extend(manual.record(&r, query.revision, &text).await?);
     let applied = commit_policy(&r.metadata, r.actor(), query.revision, text).await?;
-    warnings.extend(propagate_access(&r.metadata, applied.index).await);
+    let unconfirmed = propagate_access(&r.metadata, applied.index, &mut warnings).await;
     let (revision, log_id) = (applied.index, applied.index);
-    Ok(commit_response(SetPolicyResponse { revision, converted: false, warnings, log_id }, &applied))
+    Ok(commit_response(
+        SetPolicyResponse { revision, converted: false, warnings, unconfirmed, log_id },
+        &applied,
+    ))
 }
 
 /// Sets a validated policy if the current revision is `base`.
@@ -313,12 +331,11 @@ async fn log_out(r: Request<RevokeSessions, Prefixes>) -> Result<Committed<Revoc
     let metadata = &auth.parts().metadata;
     let has_seed = metadata.check_level(CREDENTIALS_LEVEL).is_ok();
     let applied = commit(metadata, caller.name(), Command::LogOut).await?;
-    let mut warnings = Vec::from_iter(propagate_access(metadata, applied.index).await);
-    warnings.extend((!has_seed).then(|| {
+    let warnings = Vec::from_iter((!has_seed).then(|| {
         "whoever has join.secret can still forge tokens, because the upgrade is not finished: upgrade all nodes, \
          run `trow cluster upgrade --finish`, and repeat this command"
             .to_owned()
     }));
     tracing::info!(index = applied.index, "revoked all sessions and tokens");
-    Ok(commit_response(RevocationResponse { log_id: applied.index, warnings }, &applied))
+    Ok(revocation_response(metadata, applied.index, warnings).await)
 }

@@ -14,6 +14,7 @@ pub(crate) mod owner;
 mod pins;
 mod plan;
 mod policies;
+mod pruned;
 mod robots;
 mod roots;
 mod status;
@@ -33,7 +34,7 @@ use trow_replication::Replication;
 
 pub use chart::initial_commands;
 pub(crate) use chart::{has_replaced_placeholder, wait_for_first_attempt};
-pub(crate) use robots::common_part;
+pub(crate) use robots::{REVOKED, common_part};
 pub use status::DeclarationHealth;
 pub(crate) use status::DeclarationStatus;
 
@@ -125,5 +126,6 @@ async fn apply(r: Request<ApplyDeclaration, Applier>) -> Result<ApplyResponse, A
         dry_run,
         changes: plan.changes,
         warnings: [plan.skipped, plan.warnings].concat(),
+        unconfirmed: plan.unconfirmed,
     })
 }

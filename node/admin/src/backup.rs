@@ -26,6 +26,7 @@ use trow_raft_types::command::{BACKUP_LEVEL, DATA_SAFETY_LEVEL, REPLICATION_LEVE
 use trow_raft_types::{BackupId, Command, Digest, Outcome, Rejection};
 
 use super::error::AdminError;
+use super::lost::LostManifests;
 use super::metadata::{READ_BEFORE_WRITE_TIMEOUT, commit};
 use super::request::{Request, parsed};
 use super::router::Scope;
@@ -44,6 +45,8 @@ pub struct Backups {
     pub grace: Duration,
     /// The upstream registries, whose credential history goes into the backup.
     pub registries: Registries,
+    /// Finds the indexes that no backup can have completely.
+    pub lost: LostManifests,
 }
 
 pub(crate) fn routes(routes: &mut Scope<'_, Backups>) {
@@ -58,7 +61,7 @@ pub(crate) fn routes(routes: &mut Scope<'_, Backups>) {
 
 async fn start(r: Request<BeginBackup, Backups>) -> Result<BeginBackupResponse, AdminError> {
     let destination = r.parameters()?.destination;
-    r.audited(("backup", "started"), begin(&r.metadata, r.actor(), r.state.grace, destination)).await
+    r.audited(("backup", "started"), begin(&r.metadata, r.actor(), &r.state, destination)).await
 }
 
 async fn release_hold(r: Request<ReleaseBackupHold, Backups>) -> Result<(), AdminError> {
@@ -74,7 +77,7 @@ async fn complete(r: Request<RecordBackup, Backups>) -> Result<(), AdminError> {
 async fn begin(
     metadata: &Metadata,
     actor: &str,
-    grace: Duration,
+    state: &Backups,
     destination: Option<String>,
 ) -> Result<BeginBackupResponse, AdminError> {
     if let Some(destination) = &destination {
@@ -98,14 +101,14 @@ async fn begin(
         source_cluster: restored.map(|(cluster, _)| cluster),
         began_at_ms,
         time_ms,
-        grace_ms: grace.as_millis() as u64,
+        grace_ms: state.grace.as_millis() as u64,
     });
     let lost_blobs = view.lost_count()?;
-    drop(view);
+    let incomplete_images = state.lost.images(view).await?;
     let hold = Command::HoldForBackup { backup: id, renew: false, destination: destination.clone() };
     change_hold(metadata, actor, hold).await?;
     tracing::info!(backup = %id, "backup started");
-    Ok(BeginBackupResponse { id, clusters, history, lost_blobs, destination })
+    Ok(BeginBackupResponse { id, clusters, history, lost_blobs, incomplete_images, destination })
 }
 
 async fn list_holds(r: Request<ListBackupHolds, Backups>) -> Result<BackupHoldList, AdminError> {

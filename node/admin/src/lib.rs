@@ -23,7 +23,7 @@ pub mod error;
 mod health;
 pub mod images;
 mod lifetime;
-mod lost;
+pub mod lost;
 mod members;
 mod metadata;
 mod partitions;
@@ -52,5 +52,6 @@ pub mod usage;
 pub mod warm;
 pub mod webhook;
 
+pub use access::AccessWarnings;
 pub use routes::{Admin, openapi, router};
 pub use stats::StatsCollector;

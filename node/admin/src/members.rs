@@ -1,9 +1,13 @@
 //! `members/<node>`: drains and removes members.
 
+mod last_replicas;
+
 use trow_api_admin::endpoints::cluster::{DrainMember, RemoveMember};
 use trow_api_admin::health::POSSIBLY_LOST_AFTER;
+use trow_api_admin::types::node::LOG_DIVERGED;
 use trow_api_admin::types::status::MemberChange;
 use trow_cluster::drain::drain_blocker;
+use trow_cluster::peers::PeerStatus;
 use trow_raft_consensus::Metadata;
 use trow_raft_types::{Command, Member, MemberState, NodeId};
 
@@ -11,7 +15,7 @@ use super::error::AdminError;
 use super::metadata::{PROPAGATION_TIMEOUT, READ_BEFORE_WRITE_TIMEOUT, commit, commit_response};
 use super::request::Request;
 use super::router::Scope;
-use super::survey::{Members, SURVEY_TIMEOUT, SurveyKind};
+use super::survey::{MemberReport, Members, SURVEY_TIMEOUT, SurveyKind};
 use crate::metadata::Committed;
 
 pub(crate) fn routes(routes: &mut Scope<'_, dyn Members>) {
@@ -21,39 +25,55 @@ pub(crate) fn routes(routes: &mut Scope<'_, dyn Members>) {
 
 /// Drains a member: its partitions are reassigned, then it leaves the cluster.
 async fn drain(r: Request<DrainMember, dyn Members>) -> Result<Committed<MemberChange>, AdminError> {
-    let metadata = &r.metadata;
-    let actor = r.actor();
-    let node = &r.parameters()?.node;
-    let member = find(metadata, node).await?;
-    if let Some(why) = drain_blocker(&member, &metadata.local().members()?) {
+    let member = find(&r.metadata, &r.parameters()?.node).await?;
+    start_drain(&r.metadata, r.actor(), &member).await
+}
+
+async fn start_drain(
+    metadata: &Metadata,
+    actor: &str,
+    member: &Member,
+) -> Result<Committed<MemberChange>, AdminError> {
+    if let Some(why) = drain_blocker(member, &metadata.local().members()?) {
         return Err(AdminError::Conflict(why));
     }
     let command = Command::SetMemberState { node: member.id, state: MemberState::Draining };
-    change_member(metadata, actor, &member, command).await
+    change_member(metadata, actor, member, command).await
 }
 
-/// Removes a member immediately and permanently.
+/// Drains a member that can hand over its replicas, and removes any other unless that loses an image.
 async fn remove(r: Request<RemoveMember, dyn Members>) -> Result<Committed<MemberChange>, AdminError> {
-    let metadata = &r.metadata;
-    let actor = r.actor();
-    let cluster = &*r.state;
-    let node = &r.parameters()?.node;
-    let member = find(metadata, node).await?;
-    check_quorum_without(metadata, cluster, &member).await?;
-    change_member(metadata, actor, &member, Command::RemoveMember { node: member.id }).await
+    let (metadata, cluster) = (&r.metadata, &*r.state);
+    let RemoveMember { node, force } = r.parameters()?;
+    let member = find(metadata, &node).await?;
+    let answers = cluster.survey(SurveyKind::Alive, SURVEY_TIMEOUT).await;
+    let status = answers.iter().find(|answer| answer.node == member.id).and_then(MemberReport::latest_status);
+    if !force && status.is_some_and(|status| !has_diverged(status)) {
+        return start_drain(metadata, r.actor(), &member).await;
+    }
+    check_quorum_without(metadata, &answers, &member)?;
+    // A diverged node rejoins with its blobs.
+    if !force && status.is_none() {
+        last_replicas::check(metadata, cluster, &answers, &member).await?;
+    }
+    change_member(metadata, r.actor(), &member, Command::RemoveMember { node: member.id }).await
+}
+
+/// Returns whether a node has stopped applying entries, so that it would never learn of its drain.
+fn has_diverged(status: &PeerStatus) -> bool {
+    status.health.iter().flat_map(|health| &health.problems).any(|problem| problem.kind == LOG_DIVERGED)
 }
 
 /// Rejects removing `member` if the remaining reachable voters would not form a quorum.
-async fn check_quorum_without(
+fn check_quorum_without(
     metadata: &Metadata,
-    cluster: &dyn Members,
+    answers: &[MemberReport],
     member: &Member,
 ) -> Result<(), AdminError> {
     let voters = metadata.voters();
     if !voters.contains(&member.id) {
         return Ok(());
     }
-    let answers = cluster.survey(SurveyKind::Alive, SURVEY_TIMEOUT).await;
     let answered = |voter: &NodeId| answers.iter().any(|a| a.node == *voter && a.latest_status().is_some());
     let stay: Vec<NodeId> = voters.into_iter().filter(|voter| *voter != member.id).collect();
     if stay.is_empty() {
@@ -100,7 +120,12 @@ async fn change_member(
     let applied = commit(metadata, actor, command).await?;
     metadata.wait_applied_everywhere(applied.index, PROPAGATION_TIMEOUT).await;
     tracing::info!(member = %member.id, name = member.name, index = applied.index, "membership changed");
-    let body = MemberChange { node: member.name.clone(), node_id: member.id, log_id: applied.index };
+    let body = MemberChange {
+        node: member.name.clone(),
+        node_id: member.id,
+        log_id: applied.index,
+        is_this_node: member.id == metadata.id(),
+    };
     Ok(commit_response(body, &applied))
 }
 

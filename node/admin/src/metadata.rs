@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use trow_api_admin::types::access::RevocationResponse;
 use trow_cluster::problems::member_name;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::View;
@@ -33,17 +34,32 @@ pub(super) async fn commit(
     accepted(metadata.propose(actor, command).await?)
 }
 
-/// Waits for the members to apply an access change. Returns a warning that names any that did not.
-pub(super) async fn propagate_access(metadata: &Metadata, index: u64) -> Option<String> {
+/// Waits for the members to apply an access change. Returns those that did not, and adds a warning about them.
+pub(super) async fn propagate_access(
+    metadata: &Metadata,
+    index: u64,
+    warnings: &mut Vec<String>,
+) -> Vec<String> {
     let missed = metadata.wait_applied_everywhere(index, PROPAGATION_TIMEOUT).await;
     let names: Vec<String> = missed.into_iter().map(|id| member_name(metadata, id)).collect();
-    (!names.is_empty()).then(|| {
+    warnings.extend((!names.is_empty()).then(|| {
         format!(
             "{} did not confirm this change. A node uses the previous credentials and permissions until it has caught up: \
              see `trow cluster status`, and stop it if clients can reach it",
             names.join(", ")
         )
-    })
+    }));
+    names
+}
+
+/// Waits for the members to apply a revocation, and returns its response.
+pub(super) async fn revocation_response(
+    metadata: &Metadata,
+    index: u64,
+    mut warnings: Vec<String>,
+) -> Committed<RevocationResponse> {
+    let unconfirmed = propagate_access(metadata, index, &mut warnings).await;
+    Committed { body: RevocationResponse { log_id: index, warnings, unconfirmed }, index }
 }
 
 /// Waits for the members to apply a change. Returns a warning that names any that did not.

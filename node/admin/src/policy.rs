@@ -141,7 +141,10 @@ async fn set(r: Request<SetImagePolicy, ImagePolicy>) -> Result<Committed<SetPol
         commit_policy(metadata, (explainer, releases.as_ref()), actor, base, document, &policy).await?;
     warnings.extend(doubt.into_iter().chain(drift));
     let log_id = applied.index;
-    Ok(commit_response(SetPolicyResponse { revision: log_id, converted, warnings, log_id }, &applied))
+    Ok(commit_response(
+        SetPolicyResponse { revision: log_id, converted, warnings, unconfirmed: Vec::new(), log_id },
+        &applied,
+    ))
 }
 
 /// Sets `document`, parsed as `policy`, on behalf of `actor` if the current revision is `base`. Waits for all

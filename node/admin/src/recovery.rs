@@ -5,6 +5,7 @@
 //! writing one file. Nothing changes until then. The other nodes learn of the switch at their next contact with
 //! that node. See `cluster/replacement.rs`.
 
+mod accounts;
 mod existing;
 mod handlers;
 pub(crate) mod missing;

@@ -89,7 +89,13 @@ async fn set(r: Request<SetReplicationPolicy, Site>) -> Result<Committed<SetPoli
         r.state.replication().set_policy(r.actor(), (policy, text), query.revision).await?;
     warnings.extend(drift);
     Ok(Committed {
-        body: SetPolicyResponse { revision: index, converted: false, warnings, log_id: index },
+        body: SetPolicyResponse {
+            revision: index,
+            converted: false,
+            warnings,
+            unconfirmed: Vec::new(),
+            log_id: index,
+        },
         index,
     })
 }

@@ -20,13 +20,13 @@ use trow_api_policy::access::robot::{DEFAULT_OVERLAP, GROUPS_MAX};
 use trow_api_policy::access::teams::is_scoped_name;
 use trow_api_policy::access::{AccessRules, Caller, Permissions, ROBOT_PREFIX, RobotCaller, is_valid_name};
 use trow_api_policy::declaration::ObjectName;
-use trow_raft_consensus::blocking;
+use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::clock::now;
-use trow_raft_types::command::CREDENTIALS_LEVEL;
+use trow_raft_types::command::{CREDENTIALS_LEVEL, RECORDS_LEVEL};
 use trow_raft_types::{Command, Outcome, Rejection, Robot, RobotSecret};
 
-use super::apply::owner::{Owner, check_unlocked, drift_warning};
+use super::apply::owner::{Owner, check_unlocked};
 use super::blob::rfc3339;
 use super::error::AdminError;
 use super::lifetime::{self, milliseconds};
@@ -219,13 +219,15 @@ async fn put(
         }));
     }
     let applied = accepted(applied)?;
-    let missed = propagate_access(metadata, applied.index).await;
     tracing::info!(robot = shown.name, index = applied.index, "issued robot account secret");
     let unmatched = unmatched_warning(&auth.parts().rules.get()?, &shown.name, &shown.groups);
     let warnings = [unmatched, overlap_warning(&shown), former_source_warning(&shown)];
-    let warnings = warnings.into_iter().flatten().chain(missed).collect();
+    let mut warnings = warnings.into_iter().flatten().collect();
+    let mut unconfirmed = propagate_access(metadata, applied.index, &mut warnings).await;
+    // A new account revokes nothing.
+    unconfirmed.retain(|_| base != 0);
     Ok(commit_response(
-        RobotSecretResponse { robot: shown, secret, warnings, log_id: applied.index },
+        RobotSecretResponse { robot: shown, secret, warnings, unconfirmed, log_id: applied.index },
         &applied,
     ))
 }
@@ -234,7 +236,7 @@ async fn put(
 pub(crate) fn unmatched_warning(rules: &Arc<AccessRules>, name: &str, groups: &[String]) -> Option<String> {
     let caller = RobotCaller { name: name.to_owned(), groups: groups.to_vec(), expires_at: None };
     (!rules.permissions(Caller::Robot(Arc::new(caller))).has_explicit_rule()).then(|| {
-        format!("no rule matches {name} or its groups yet, so it has only the permissions of `anyone`: see `trow access`")
+        format!("no rule matches {name} or its groups yet, so it has only the permissions of every logged-in client: see `trow access`")
     })
 }
 
@@ -248,19 +250,46 @@ async fn delete(r: Request<DeleteRobot>) -> Result<Committed<RobotDeletion>, Adm
     let metadata = &auth.parts().metadata;
     let object = ObjectName::Robot(name.clone());
     let drift = check_unlocked(&metadata.local(), &object)?.map(|source| {
-        format!("{}, with the same secret: remove the account there too", drift_warning(&object, &source))
+        format!("{object} is declared by the source {source}, whose next `trow apply` creates it without a valid secret: remove it there too")
     });
+    // Before an upgrade to this level, there are no declarations that could bring a secret back.
+    if metadata.check_level(RECORDS_LEVEL).is_ok() {
+        disable::record_secrets(metadata, actor, &name).await?;
+    }
     let applied = metadata.propose(actor, Command::RemoveRobot { name: name.clone() }).await?;
     if applied.outcome == Outcome::Rejected(Rejection::NotFound) {
         return Err(unknown(&name));
     }
-    let applied = accepted(applied)?;
-    let warnings = drift.into_iter().chain(propagate_access(metadata, applied.index).await).collect();
-    tracing::info!(robot = name, index = applied.index, "deleted robot account");
-    Ok(commit_response(
-        RobotDeletion { name: Some(format!("{ROBOT_PREFIX}{name}")), log_id: applied.index, warnings },
-        &applied,
-    ))
+    let deleted_at = accepted(applied)?.index;
+    let (index, others) = disable::reject_disabled_secrets(metadata, actor).await?;
+    let index = if others.is_empty() { deleted_at } else { index };
+    tracing::info!(robot = name, index, "deleted robot account");
+    Ok(deletion_response(
+        metadata,
+        &name,
+        index,
+        drift.into_iter().chain(disable::shared_warnings(&others)).collect(),
+    )
+    .await)
+}
+
+/// Waits for the members to stop accepting an account, and returns the response.
+async fn deletion_response(
+    metadata: &Metadata,
+    name: &str,
+    index: u64,
+    mut warnings: Vec<String>,
+) -> Committed<RobotDeletion> {
+    let unconfirmed = propagate_access(metadata, index, &mut warnings).await;
+    Committed {
+        body: RobotDeletion {
+            name: Some(format!("{ROBOT_PREFIX}{name}")),
+            warnings,
+            unconfirmed,
+            log_id: index,
+        },
+        index,
+    }
 }
 
 fn overlap_warning(robot: &RobotAccount) -> Option<String> {

@@ -101,7 +101,7 @@ fn all(admin: Option<&Admin>) -> Routes {
     routes.scope(admin.map(|admin| admin.usage.clone()), usage::routes);
     routes.scope(admin.map(|admin| admin.gc.clone()), gc::routes);
     routes.scope(admin.map(|admin| admin.scrub.clone()), scrub::routes);
-    routes.scope(stateless(), lost::routes);
+    routes.scope(admin.map(|admin| Arc::new(admin.backups.lost.clone())), lost::routes);
 
     routes.tag("Replication and migration");
     routes.scope(admin.map(|admin| admin.site.clone()), replication::routes);

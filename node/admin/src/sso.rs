@@ -24,7 +24,7 @@ use super::blob::rfc3339;
 use super::error::AdminError;
 use super::metadata::{Committed, READ_TIMEOUT, propagate_access, read_or_stale};
 use super::request::Request;
-use super::robots::recipients::known_to;
+use super::robots::recipients::{disable_received, known_to, privileged};
 use super::router::Scope;
 use super::tokens;
 
@@ -93,7 +93,19 @@ async fn block(r: Request<BlockSsoUser>) -> Result<Committed<SsoUserChange>, Adm
             ..user
         }),
     };
-    change(&r, &r.parameters()?.user, "blocked", Names::All, blocked).await
+    let BlockSsoUser { user, dry_run } = r.parameters()?;
+    let mut change = Change::find(&r, &user).await?;
+    // The block comes first, so that the user gets no further secret.
+    if !dry_run {
+        change.commit(&r, "blocked", Names::All, blocked).await?;
+    }
+    let (view, rules, names) =
+        (r.metadata.read(READ_TIMEOUT).await?, r.auth.parts().rules.get()?, change.names.clone());
+    change.disabled = blocking(move || privileged(&view, &rules, &names)).await?;
+    if !dry_run && !change.disabled.is_empty() {
+        change.index = disable_received(&r.auth, r.actor(), &change.disabled, &change.names).await?;
+    }
+    change.respond(&r).await
 }
 
 async fn unblock(r: Request<UnblockSsoUser>) -> Result<Committed<SsoUserChange>, AdminError> {
@@ -128,7 +140,8 @@ async fn expire_unchecked(r: Request<ExpireUncheckedUsers>) -> Result<Committed<
     let index = done.iter().map(|(_, index)| *index).max().unwrap_or(0);
     let users = Vec::from_iter(done.into_iter().filter(|(_, index)| *index > 0).map(|(name, _)| name));
     tracing::info!(users = users.len(), index, "expired unchecked single sign-on users");
-    let mut warnings = Vec::from_iter(propagate_access(metadata, index).await);
+    let mut warnings = Vec::new();
+    let unconfirmed = propagate_access(metadata, index, &mut warnings).await;
     let (view, auth) = (metadata.local(), r.auth.clone());
     let robots = blocking(move || auth.robots_at_risk(&view)).await?.unchecked.len() as u64;
     warnings.extend((robots > 0).then(|| {
@@ -137,12 +150,12 @@ async fn expire_unchecked(r: Request<ExpireUncheckedUsers>) -> Result<Committed<
             pluralize(robots, "robot account")
         )
     }));
-    Ok(Committed { body: ExpiredUsers { users, warnings, log_id: index }, index })
+    Ok(Committed { body: ExpiredUsers { users, warnings, unconfirmed, log_id: index }, index })
 }
 
 fn expired(mut user: SsoUser) -> Option<SsoUser> {
-    user.end_logins();
-    Some(SsoUser { valid_until: 0, session_until: 0, ..user })
+    user.expire();
+    Some(user)
 }
 
 async fn delete(r: Request<DeleteSsoUser>) -> Result<Committed<SsoUserChange>, AdminError> {
@@ -156,8 +169,6 @@ enum Names {
     All,
 }
 
-/// Replaces a user with the result of `edit`, or deletes the user if that is `None`. Any change also deletes the
-/// refresh token.
 async fn change<E>(
     r: &Request<E>,
     name: &str,
@@ -165,27 +176,73 @@ async fn change<E>(
     applies_to: Names,
     edit: fn(SsoUser) -> Option<SsoUser>,
 ) -> Result<Committed<SsoUserChange>, AdminError> {
-    let view = r.metadata.read(READ_TIMEOUT).await?;
-    let user = find(&view, r.permissions.rules(), name)?.value;
-    let name = user.name.clone();
-    let names = blocking(move || names_of(&view, &user)).await?;
-    let (mut index, mut warnings) = (0, Vec::new());
-    for other in names.iter().filter(|other| **other == name || matches!(applies_to, Names::All)) {
-        let plan = |view: &View| plan_change(view, other, action, edit);
-        let (revision, committed) = records::update(&r.metadata, r.actor(), plan).await?;
-        index = index.max(revision).max(committed);
-        tracing::info!(user = other, action, index, "changed single sign-on user");
-        if *other != name {
-            warnings.push(format!("also {action} {other}, which is the same account at the provider"));
-        }
+    let mut change = Change::find(r, name).await?;
+    change.commit(r, action, applies_to, edit).await?;
+    change.respond(r).await
+}
+
+/// A change of one person, as far as it has come.
+#[derive(Default)]
+struct Change {
+    name: String,
+    /// Every name under which the person has logged in.
+    names: Vec<String>,
+    /// The robot accounts whose secret is disabled.
+    disabled: Vec<String>,
+    warnings: Vec<String>,
+    index: u64,
+}
+
+impl Change {
+    async fn find<E>(r: &Request<E>, name: &str) -> Result<Change, AdminError> {
+        let view = r.metadata.read(READ_TIMEOUT).await?;
+        let user = find(&view, r.permissions.rules(), name)?.value;
+        let name = user.name.clone();
+        Ok(Change { name, names: blocking(move || names_of(&view, &user)).await?, ..Change::default() })
     }
-    warnings.extend(propagate_access(&r.metadata, index).await);
-    let view = r.metadata.local();
-    let (robots, robots_with_unknown_recipient) = blocking(move || known_to(&view, &names)).await?;
-    Ok(Committed {
-        body: SsoUserChange { name, robots, robots_with_unknown_recipient, warnings, log_id: index },
-        index,
-    })
+
+    /// Replaces the user with the result of `edit`, or deletes the user if that is `None`. Any change also deletes the
+    /// refresh token.
+    async fn commit<E>(
+        &mut self,
+        r: &Request<E>,
+        action: &str,
+        applies_to: Names,
+        edit: fn(SsoUser) -> Option<SsoUser>,
+    ) -> Result<(), AdminError> {
+        for other in
+            self.names.iter().filter(|other| **other == self.name || matches!(applies_to, Names::All))
+        {
+            let plan = |view: &View| plan_change(view, other, action, edit);
+            let (revision, committed) = records::update(&r.metadata, r.actor(), plan).await?;
+            self.index = self.index.max(revision).max(committed);
+            tracing::info!(user = other, action, index = self.index, "changed single sign-on user");
+            if *other != self.name {
+                self.warnings
+                    .push(format!("also {action} {other}, which is the same account at the provider"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn respond<E>(self, r: &Request<E>) -> Result<Committed<SsoUserChange>, AdminError> {
+        let Change { name, names, disabled, mut warnings, index } = self;
+        let unconfirmed =
+            if index > 0 { propagate_access(&r.metadata, index, &mut warnings).await } else { Vec::new() };
+        let view = r.metadata.local();
+        let (mut robots, robots_with_unknown_recipient) = blocking(move || known_to(&view, &names)).await?;
+        robots.retain(|robot| !disabled.contains(robot));
+        let body = SsoUserChange {
+            name,
+            disabled_robots: disabled,
+            robots,
+            robots_with_unknown_recipient,
+            warnings,
+            unconfirmed,
+            log_id: index,
+        };
+        Ok(Committed { body, index })
+    }
 }
 
 /// The plan's result is the user's revision before the change.

@@ -28,8 +28,12 @@ pub trait Members: Send + Sync {
     /// Returns the number of durable blobs in a partition, or `None` until they are counted.
     fn count_blobs(&self, partition: PartitionId) -> Option<u64>;
 
-    /// Queries which of these blobs each member stores, in order. Omits members that time out.
-    fn locate_blobs<'a>(&'a self, digests: &'a [Digest]) -> BoxFuture<'a, Vec<(NodeId, Vec<bool>)>>;
+    /// Queries which of these blobs each of `nodes` stores, in order. Omits nodes that time out.
+    fn locate_blobs<'a>(
+        &'a self,
+        nodes: &'a [NodeId],
+        digests: &'a [Digest],
+    ) -> BoxFuture<'a, Vec<(NodeId, Vec<bool>)>>;
 }
 
 /// The response of one member, which may be this node.

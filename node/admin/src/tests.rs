@@ -153,10 +153,15 @@ impl Members for FakeMembers {
         Some(0)
     }
 
-    fn locate_blobs<'a>(&'a self, digests: &'a [Digest]) -> BoxFuture<'a, Vec<(NodeId, Vec<bool>)>> {
+    fn locate_blobs<'a>(
+        &'a self,
+        nodes: &'a [NodeId],
+        digests: &'a [Digest],
+    ) -> BoxFuture<'a, Vec<(NodeId, Vec<bool>)>> {
         Box::pin(async move {
             let held = self.held.lock();
             held.iter()
+                .filter(|(node, _)| nodes.contains(node))
                 .map(|(node, has)| (*node, digests.iter().map(|digest| has.contains(digest)).collect()))
                 .collect()
         })

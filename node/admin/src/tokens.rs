@@ -17,7 +17,7 @@ use trow_raft_types::clock::now;
 use super::blob::rfc3339;
 use super::error::AdminError;
 use super::lifetime::{self, DEFAULT_LIFETIME};
-use super::metadata::{Committed, READ_TIMEOUT, propagate_access, read_or_stale};
+use super::metadata::{Committed, READ_TIMEOUT, propagate_access, read_or_stale, revocation_response};
 use super::request::Request;
 use super::router::Scope;
 use super::sso;
@@ -71,7 +71,8 @@ async fn create(r: Request<CreateToken>) -> Result<Committed<NewToken>, AdminErr
     let not_rechecked = ends_at.and_then(rfc3339).map(|end| {
         format!("there is no refresh token for your account, so this token stops working at {end} until you log in again")
     });
-    let warnings = not_rechecked.into_iter().chain(propagate_access(&r.metadata, index).await).collect();
+    let mut warnings = Vec::from_iter(not_rechecked);
+    propagate_access(&r.metadata, index, &mut warnings).await;
     Ok(Committed { body: NewToken { token: summary(&token), secret, warnings, log_id: index }, index })
 }
 
@@ -116,8 +117,7 @@ async fn remove<E>(
         })
     };
     let ((), index) = records::update(&r.metadata, r.actor(), plan).await?;
-    let warnings = Vec::from_iter(propagate_access(&r.metadata, index).await);
-    Ok(Committed { body: RevocationResponse { log_id: index, warnings }, index })
+    Ok(revocation_response(&r.metadata, index, Vec::new()).await)
 }
 
 /// Returns the caller's record. The user may have been blocked since the request was authenticated.

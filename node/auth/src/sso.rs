@@ -41,6 +41,8 @@ use crate::oidc::OidcVerifier;
 
 /// The maximum size of a refresh token, in bytes.
 const REFRESH_TOKEN_MAX: usize = 8 << 10;
+/// The default of `auth.sso.max_login_age`.
+const DEFAULT_LOGIN_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The `[auth.sso]` settings for logins and rechecks.
@@ -52,16 +54,21 @@ pub struct Settings {
     pub recheck_interval: Duration,
     /// How long credentials keep working after the provider last confirmed the user.
     pub grace: Duration,
-    /// How long credentials keep working after the user's last login, whatever the provider says.
+    /// How long credentials keep working after the user's last login, whatever the provider says. `None` is the default.
     pub max_login_age: Option<Duration>,
     /// Whether the refresh token that a login replaces is checked for a revocation.
     pub check_earlier_logins: bool,
 }
 
 impl Settings {
-    /// Returns the time after which no recheck extends the access of a user who last logged in at `last_login`.
-    fn login_limit(&self, last_login: u64) -> u64 {
-        self.max_login_age.map_or(u64::MAX, |age| last_login.saturating_add(millis(age)))
+    /// Returns the time after which no recheck extends the access of a user who last logged in at `last_login`. The
+    /// default age counts only from `safe_defaults_since`, so that an upgrade stops no token without notice.
+    fn login_limit(&self, last_login: u64, safe_defaults_since: Option<u64>) -> u64 {
+        match (self.max_login_age, safe_defaults_since) {
+            (Some(age), _) => last_login.saturating_add(millis(age)),
+            (None, Some(since)) => last_login.max(since).saturating_add(millis(DEFAULT_LOGIN_AGE)),
+            (None, None) => u64::MAX,
+        }
     }
 }
 

@@ -9,16 +9,20 @@
 //! - `failover` selects the next one if the fetcher fails, and `egress_watch` detects that only this node does.
 //! - `local_manifests` and `local_blobs` read this node's content.
 //! - `origins` and `credential_sync` protect *private* content, which was fetched with credentials.
+//! - `earlier_content` marks the public manifests that the previous version cached.
+//! - `public` exempts what `anonymous_check` has shown to need none, and `public_only` serves that to other callers.
 //!
 //! A node never forwards a peer's request to another fetcher, so requests cannot loop when nodes disagree
-//! about the fetcher. A pull never waits for the Raft log. The API authorizes callers, and the `upstream`
+//! about the fetcher. A pull waits for the Raft log only to mark a manifest as public. The API authorizes callers, and the `upstream`
 //! module is the registry client.
 
+mod anonymous_check;
 mod blobs;
 mod browse;
 mod cached_only;
 mod completion;
 mod credential_sync;
+mod earlier_content;
 mod egress_watch;
 pub(crate) mod errors;
 mod failover;
@@ -30,12 +34,14 @@ mod local_manifests;
 mod manifests;
 mod metrics;
 mod origins;
+mod public;
+mod public_only;
 mod pulls;
 mod refresh;
 mod serve_peers;
 pub(crate) mod single_flight;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -56,6 +62,7 @@ use trow_raft_state::StateError;
 use trow_raft_types::{Digest, Evidence, NodeId, Reference};
 
 use crate::cooldown::Cooldowns;
+use crate::platform_images::select;
 use crate::signatures::RequiredSignatures;
 use crate::upstream::Registries;
 use blobs::{Missing, PrefetchError, UpstreamBlobs};
@@ -69,6 +76,8 @@ use lists::Lists;
 use local_blobs::LocalBlobs;
 use local_manifests::LocalManifests;
 use manifests::Manifests;
+pub use public::PublicContent;
+use public_only::PublicOnly;
 use pulls::reporter::{Client, PullReporter};
 
 /// How long a request waits for the store to load its list of cached blobs.
@@ -80,6 +89,7 @@ pub struct Cache {
     registries: Registries,
     local_manifests: Arc<LocalManifests>,
     local_blobs: LocalBlobs,
+    public: PublicContent,
     manifests: Arc<Manifests>,
     lists: Arc<Lists>,
     blobs: Arc<UpstreamBlobs>,
@@ -88,12 +98,24 @@ pub struct Cache {
     use_read_cache: bool,
     /// Whether a request for a manifest postpones its expiry.
     counts_use: bool,
+    audience: Audience,
     /// The source of the requests. `None` for this node's own lookups.
     client: Option<Client>,
     /// The task that learns from other nodes which repositories have ever had credentials.
     pub credential_sync: CredentialSync,
     /// The task that checks whether upstreams fail only on this node.
     pub egress_watch: EgressWatch,
+}
+
+/// Who reads a private repository through a [`Cache`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Audience {
+    /// Callers with permission for its private images.
+    Trusted,
+    /// Callers without it.
+    Anonymous,
+    /// `trow warm`, which prepares an image for both.
+    Both,
 }
 
 /// The dependencies of a [`Cache`].
@@ -122,7 +144,8 @@ impl Cache {
         let CacheParts { me, store, state: cluster_state, peers, blobs, registries, rules, cooldowns } =
             parts;
         let ring = FetcherRing::new(me, cluster_state.clone(), peers.since_contact_unless_slow());
-        let local_blobs = LocalBlobs::new(store, registries.clone(), Some(rules));
+        let public = PublicContent::new(registries.clone(), cluster_state.clone());
+        let local_blobs = LocalBlobs::new(store, registries.clone(), public.clone(), Some(rules));
         let local_manifests = Arc::new(LocalManifests::new(cluster_state.clone()));
         let manifests = Arc::new(Manifests::new(manifests::Parts {
             registries: registries.clone(),
@@ -131,6 +154,7 @@ impl Cache {
             cluster_state: cluster_state.clone(),
             local: local_manifests.clone(),
             cooldowns: cooldowns.clone(),
+            public: public.clone(),
             clock: Arc::new(Instant::now),
         }));
         let lists = Lists::new(
@@ -139,6 +163,7 @@ impl Cache {
             peers.clone(),
             local_manifests.clone(),
             manifests.clone(),
+            public.clone(),
         );
         let listed = Arc::new(ListedBlobs {
             registries: registries.clone(),
@@ -178,6 +203,7 @@ impl Cache {
             registries,
             local_manifests,
             local_blobs,
+            public,
             manifests,
             lists,
             blobs,
@@ -185,15 +211,17 @@ impl Cache {
             reporter,
             use_read_cache: true,
             counts_use: true,
+            audience: Audience::Trusted,
             client: None,
             credential_sync: logins,
             egress_watch,
         }
     }
 
-    /// Returns a handle whose reads bypass the read cache, and therefore always leave the blob in this cache.
-    pub fn without_read_cache(&self) -> Cache {
-        Cache { use_read_cache: false, ..self.clone() }
+    /// Returns the handle for `trow warm`. Its reads bypass the read cache, and therefore always leave the blob in this
+    /// cache.
+    pub fn for_warming(&self) -> Cache {
+        Cache { use_read_cache: false, audience: Audience::Both, ..self.clone() }
     }
 
     /// Returns the handle for the registry API. The images that are pulled through it are completed.
@@ -207,8 +235,18 @@ impl Cache {
         tokio::join!(
             Completer { signatures: Some(signatures), ..self.completer.clone() }.run(),
             self.reporter.run(),
-            self.blobs.protect()
+            self.blobs.protect(),
+            earlier_content::mark(&self)
         );
+    }
+
+    /// Replicates this node's blobs of pinned and used images to another node. Returns how many were not accepted.
+    ///
+    /// # Errors
+    /// Fails if the metadata store cannot be read.
+    pub async fn replicate_protected(&self) -> Result<usize, trow_raft_state::StateError> {
+        self.local_blobs.store.indexed().await;
+        self.blobs.replicate_protected().await
     }
 
     /// Caches an image for `platforms` as background work. `root` is its digest, if that is cached. Returns the digest.
@@ -221,19 +259,40 @@ impl Cache {
     ) -> Result<Digest, PrefetchError> {
         self.wait_for_index().await?;
         if let Some(root) = root {
-            match self.completer.complete(name, root, platforms).await {
+            match self.complete(name, root, platforms).await {
                 // The tag may have moved.
                 Err(PrefetchError::Pull(PullError::NotFound)) if matches!(reference, Reference::Tag(_)) => {}
                 completed => return completed.map(|()| root),
             }
         }
         let root = self.manifests.prefetch(name, reference).await?;
-        self.completer.complete(name, root, platforms).await.map(|()| root)
+        self.complete(name, root, platforms).await.map(|()| root)
+    }
+
+    /// Fetches what `platforms` need of the image `root`, and marks it as public if its upstream serves it anonymously.
+    async fn complete(
+        &self,
+        name: &UpstreamName,
+        root: Digest,
+        platforms: &[Platform],
+    ) -> Result<(), PrefetchError> {
+        self.completer.complete(name, root, platforms).await?;
+        let images = self.local_manifests.platform_images(name.as_stored(), root)?;
+        let selected = platforms.iter().flat_map(|platform| select(&images, platform));
+        for digest in BTreeSet::from_iter(selected.map(|image| image.digest).chain([root])) {
+            self.manifests.recheck(name, digest).await;
+        }
+        Ok(())
     }
 
     /// Returns those of `blobs` that no reachable node can serve under `name`.
     pub(crate) async fn missing_blobs(&self, name: &UpstreamName, blobs: BTreeMap<Digest, u64>) -> Missing {
         self.blobs.missing(name, blobs).await
+    }
+
+    /// Returns whether a cached manifest requires a login.
+    pub(crate) fn is_private(&self, name: &UpstreamName, manifest: &Digest) -> bool {
+        self.public.is_private_manifest(name, manifest)
     }
 
     /// Returns why a pull of `reference`, which is cached as `digest`, would be denied.
@@ -306,7 +365,15 @@ impl Cache {
 
 impl Upstreams for Cache {
     fn requires_auth(&self, name: &UpstreamName) -> bool {
-        self.registries.is_private(name)
+        self.public.has_private(name)
+    }
+
+    fn public_only(&self, name: &UpstreamName) -> Option<Arc<dyn Upstreams>> {
+        self.public.applies(name).then(|| Arc::new(PublicOnly::new(self)) as _)
+    }
+
+    fn is_offline(&self, name: &UpstreamName) -> bool {
+        self.registries.rules(name).offline
     }
 
     fn as_mirror(&self) -> Option<Arc<dyn Upstreams>> {
@@ -314,7 +381,7 @@ impl Upstreams for Cache {
     }
 
     fn without_counting(&self) -> Option<Arc<dyn Upstreams>> {
-        Some(Arc::new(Cache { client: None, counts_use: false, ..self.without_read_cache() }))
+        Some(Arc::new(Cache { client: None, counts_use: false, use_read_cache: false, ..self.clone() }))
     }
 
     fn manifest<'a>(
@@ -330,6 +397,11 @@ impl Upstreams for Cache {
                 true => self.manifests.manifest(name, reference, head).await,
                 false => self.manifests.uncounted(name, reference, head).await,
             };
+            if self.audience == Audience::Both
+                && let Ok(pulled) = &pulled
+            {
+                self.manifests.recheck(name, pulled.digest).boxed().await;
+            }
             if let (Err(error), Reference::Digest(digest), Some(client)) = (&pulled, reference, self.client) {
                 self.reporter.failed(client, name, *digest, began, error).boxed().await;
             }
@@ -380,7 +452,12 @@ impl Upstreams for Cache {
         Box::pin(async move {
             self.wait_for_index().await?;
             let began = Instant::now();
-            let opened = self.blobs.open(name, digest, range, self.use_read_cache).await;
+            let for_user = match self.audience {
+                Audience::Trusted => self.registries.is_private(name),
+                Audience::Anonymous => false,
+                Audience::Both => self.public.is_private_blob(name, digest),
+            };
+            let opened = self.blobs.open_for((name, for_user), digest, range, self.use_read_cache).await;
             let Some(client) = self.client else { return opened };
             match opened {
                 Ok(blob) => Ok(self.reporter.watch(client, name, *digest, began, blob)),

@@ -4,6 +4,7 @@
 //! `check`, and can fetch what is missing in `warm`.
 
 mod check;
+mod hosts;
 mod peers;
 pub(crate) mod protected;
 mod records;
@@ -19,6 +20,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use trow_api_admin::types::platform::Platform;
+use trow_api_oci::auth::Users;
+use trow_api_oci::current_rules::CurrentRules;
 use trow_api_oci::workloads::repository_of;
 use trow_api_spec::pattern::Pattern;
 use trow_api_spec::repository_resolver::RepositoryResolver;
@@ -54,8 +57,12 @@ pub struct InUseParts {
     pub list: Option<ListNamedImages>,
     /// Resolves this registry's own names.
     pub resolver: RepositoryResolver,
-    /// Returns whether anonymous clients may not pull from a repository.
-    pub requires_login: Box<dyn Fn(&UpstreamName) -> bool + Send + Sync>,
+    /// The access rules in effect.
+    pub rules: CurrentRules,
+    /// The users in `auth.htpasswd`.
+    pub users: Option<Users>,
+    /// The account with which the Kubernetes nodes pull, if any.
+    pub host_account: Option<String>,
     /// Checks and fetches signatures.
     pub signatures: Arc<dyn RequiredSignatures>,
     /// `cache.warm_running`.

@@ -71,7 +71,7 @@ pub use via::ViaName;
 
 use trow_tls::watch;
 
-use active_config::ActiveConfig;
+use active_config::{ActiveConfig, Login};
 use files::Files;
 use registry::Registry;
 use reload::Reloader;
@@ -82,6 +82,7 @@ use shared::Shared;
 pub struct Registries {
     active: Arc<ArcSwap<ActiveConfig>>,
     shared: Arc<Shared>,
+    login: Login,
 }
 
 /// Logs any problems with the files that `settings` refers to, as at startup.
@@ -102,7 +103,17 @@ impl Registries {
         let shared = Arc::new(Shared::new(lookup, proxies));
         let files = Files::load(&settings, &Files::default(), watch::read);
         let active = ActiveConfig::new(settings, files, shared.clone());
-        Registries { active: Arc::new(ArcSwap::from_pointee(active)), shared }
+        Registries { active: Arc::new(ArcSwap::from_pointee(active)), shared, login: Login::Configured }
+    }
+
+    /// Returns a handle whose requests carry no credentials.
+    pub(crate) fn anonymous(&self) -> Registries {
+        Registries { login: Login::Anonymous, ..self.clone() }
+    }
+
+    /// Returns whether this handle is [`Self::anonymous`].
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.login == Login::Anonymous
     }
 
     /// Reloads the settings and their files when they change, until `closing` is cancelled. `file` is the
@@ -113,7 +124,7 @@ impl Registries {
         read_settings: impl FnMut() -> Option<UpstreamSettings>,
         closing: CancellationToken,
     ) {
-        let Registries { active, shared } = self;
+        let Registries { active, shared, .. } = self;
         Reloader { active, shared, file, read_settings, is_config_invalid: false }.run(closing).await;
     }
 
@@ -179,7 +190,13 @@ impl Registries {
         self.active.load().rules(name)
     }
 
-    /// Returns whether the repository is private: it is or was fetched with credentials that are not `public`.
+    /// Returns whether the repository has, had or may have had credentials.
+    pub(crate) fn uses_credentials(&self, name: &UpstreamName) -> bool {
+        self.active.load().uses_credentials(name)
+    }
+
+    /// Returns whether the repository is private, apart from the images that its upstream serves anonymously. It is or
+    /// was fetched with credentials that are not `public`.
     pub fn is_private(&self, name: &UpstreamName) -> bool {
         self.active.load().is_private(name)
     }
@@ -200,6 +217,16 @@ impl Registries {
     ) -> Result<ManifestInfo, UpstreamError> {
         let registry = self.registry(name)?;
         manifests::describe(&registry, name, reference).await
+    }
+
+    /// Returns the digest of a manifest that the upstream certainly serves.
+    pub(crate) async fn served_digest(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+    ) -> Result<Digest, UpstreamError> {
+        let registry = self.registry(name)?;
+        manifests::served_digest(&registry, name, reference).await
     }
 
     /// Like [`Self::manifest_info`], but fetches the manifest in the same request if the upstream has no pull limit.
@@ -311,6 +338,6 @@ impl Registries {
 
     /// Returns the registry for a repository, if the settings allow requests to it.
     fn registry(&self, name: &UpstreamName) -> Result<Arc<Registry>, UpstreamError> {
-        self.active.load().registry(name)
+        self.active.load().registry(name, self.login)
     }
 }

@@ -180,7 +180,10 @@ impl Access {
             Access::LogOut { common } => {
                 let done: RevocationResponse = common.call(RevokeSessions {})?;
                 done.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
-                common.print(&done, |_| "revoked all sessions and tokens".to_owned())
+                Failure::if_unconfirmed(
+                    &done.unconfirmed,
+                    common.print(&done, |_| "revoked all sessions and tokens".to_owned()),
+                )
             }
         }
     }

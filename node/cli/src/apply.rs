@@ -26,14 +26,15 @@ In a directory, access.yaml, image.yaml, retention.yaml and replication.yaml eac
 YAML file is a declaration. Everything is validated before anything changes, and repeating the command is safe. See \
 docs/reference/declarations.md.
 
-Exit codes: 1 the cluster rejected the declaration, or --exit-code found changes; 2 the declaration is invalid.")]
+Exit codes: 1 the cluster rejected the declaration, or --exit-code found changes; 2 the declaration is invalid; 5 a \
+member has not confirmed a change of the access policy or of a robot account.")]
 pub struct Apply {
     /// File or directory, or - for standard input
     path: PathBuf,
     /// Name that the objects record as their source [default: `source` in the declaration]
     #[arg(long, value_name = "NAME")]
     source: Option<String>,
-    /// Delete the robot accounts, trust roots and pins that this source no longer declares
+    /// Delete the robot accounts, trust roots and pins that this source no longer declares; without it, they are an error
     #[arg(long)]
     prune: bool,
     /// Print the changes with their diffs and warnings, and change nothing
@@ -54,6 +55,7 @@ impl Apply {
         let (files, common) = (Files::read(&self.path)?, &self.common);
         let declaration = Declaration::parse(&files.texts, self.source.as_deref());
         let declaration = declaration.map_err(|errors| Failure::Usage(errors.to_string()))?;
+        files.check_unread(&declaration)?;
         let trust_roots = files.trust_roots(&declaration)?;
         if self.check {
             return common.print(&json!({ "valid": true, "source": declaration.source }), |_| {
@@ -79,7 +81,7 @@ impl Apply {
             return Err(Failure::Failed(format!("the cluster differs from the declaration by {count}"))
                 .after(printed));
         }
-        printed
+        Failure::if_unconfirmed(&response.unconfirmed, printed)
     }
 }
 

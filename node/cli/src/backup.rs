@@ -23,10 +23,10 @@ use super::common::Common;
 use super::failure::Failure;
 use super::output::note;
 use super::transfer::report::Amount;
-use super::transfer::with_outcome;
-use crate::backup_dir::{BackupDescription, BackupDir, Lineage, OtherCluster, PruneOptions, PruneResult};
+use super::transfer::{LISTED_MAX, with_outcome};
+use crate::backup_dir::{BackupDescription, BackupDir, Lineage, PruneOptions, PruneResult};
 use crate::backup_storage::{BucketOptions, Location, Writer};
-use copy::{Copied, Copier};
+use copy::{Copied, Copier, Verification};
 use hold::{renew, try_renew};
 
 const EXAMPLES: &str = "\
@@ -37,11 +37,12 @@ Examples:
   trow backup s3://backups/trow
 
 A backup contains every write that was acknowledged before it started. Backups are incremental, and an interrupted \
-one resumes when you run the command again. The directory is an OCI image layout, which `trow restore` and other \
+one resumes when you run the command again. Each run also reads a thirtieth of the older files, and replaces corrupt \
+ones from the cluster. The directory is an OCI image layout, which `trow restore` and other \
 tools can read. For S3, set the credentials, region and endpoint in AWS_* variables. See docs/operations/backup.md.
 
-Exit code 4 means that the backup is incomplete: the cluster has lost blobs that no earlier backup in the directory \
-contains. Everything else is backed up, and no older backup is deleted.";
+Exit code 4 means that the backup is incomplete: the cluster has lost a platform of an image, or blobs that no earlier \
+backup in the directory contains. Everything else is backed up, and no older backup is deleted.";
 
 /// The maximum number of attempts, if a purge ends the hold each time.
 const ATTEMPTS: usize = 3;
@@ -56,10 +57,10 @@ pub struct Backup {
     /// Number of backups to keep, including this one
     #[arg(long, value_name = "N", default_value = "7")]
     keep: NonZeroUsize,
-    /// Verify the files of earlier backups and replace corrupt ones
+    /// Verify all files of earlier backups in this run
     #[arg(long)]
     verify: bool,
-    /// Also apply --keep to the backups of other clusters, which are otherwise kept until 30 days after their last
+    /// Also apply --keep to the backups of other clusters, which are otherwise never deleted
     #[arg(long)]
     prune_other_clusters: bool,
     #[command(flatten)]
@@ -75,10 +76,12 @@ struct Report {
     #[serde(flatten)]
     description: BackupDescription,
     copied: Amount,
-    /// Whether the backup has every blob that an image references.
+    /// Whether the backup has every blob and manifest that an image references.
     complete: bool,
     /// The referenced blobs that are missing from the backup.
     missing_blobs: Vec<Digest>,
+    #[serde(flatten)]
+    verification: Verification,
     #[serde(flatten)]
     pruned: PruneResult,
     /// The number of the cluster's lost blobs that the directory contains.
@@ -107,6 +110,7 @@ struct Attempt<'a> {
 
 impl Backup {
     pub(crate) fn run(self) -> Result<(), Failure> {
+        trow_raft_disk::umask::exclude_other_users();
         let client = self.common.server.client()?;
         let backups = BackupDir { storage: self.dir.open(&self.bucket)? };
         let report = block_on(async {
@@ -138,21 +142,29 @@ impl Backup {
                  it exceeds --keep. To get them back, run `trow restore {dir} --backup {name}` on a new cluster"
             ));
         }
-        for other in report.pruned.other_clusters.iter().filter(|other| other.is_concurrent) {
+        for file in report.verification.corrupt_files.iter().take(LISTED_MAX) {
             note(&format_args!(
-                "warning: two clusters write to {dir}: this one and {}. Give each its own destination. If one is a copy \
-                 from a restore drill, stop its backups",
-                other.cluster_id
+                "warning: the file of {file} is corrupt, and the cluster no longer has it. This backup does not need it. \
+                 Check an older one with `trow restore {dir} --check --backup NAME`"
             ));
         }
         let printed = self.common.print(&report, Report::text);
         if report.complete {
             return printed;
         }
+        let incomplete = &report.description.incomplete_images;
+        let images: String = incomplete
+            .iter()
+            .take(LISTED_MAX)
+            .map(|image| format!("{image} has lost a platform\n"))
+            .collect();
+        let lacking = match report.missing_blobs.len() as u64 {
+            0 => "platforms".to_owned(),
+            count => pluralize(count, "blob"),
+        };
         let why = format!(
-            "the backup lacks {} that the cluster has lost, so no older backup was deleted; run `trow lost list` \
-             for the affected images and how to repair them",
-            pluralize(report.missing_blobs.len() as u64, "blob")
+            "{images}the backup lacks {lacking} that the cluster has lost, so no older backup was deleted; run `trow \
+             lost list` for the affected images and how to repair them"
         );
         Err(Failure::Incomplete(why).after(printed))
     }
@@ -188,20 +200,31 @@ impl Backup {
         let Attempt { client, backups, begun, hold, listed, .. } = attempt;
         let copy = async {
             let writer = backups.begin(begun.id, &begun.clusters).await?;
-            let (storage, verify, needed) = (&*backups.storage, self.verify, RefCell::default());
-            let is_restored = begun.history.as_ref().is_some_and(|history| !history.replaced.is_empty());
-            let copier =
-                Copier { is_restored, client, hold, storage, writer: &*writer, verify, listed, needed };
+            let cluster = begun.clusters.first().copied().unwrap_or_default();
+            let share = backups.next_share(cluster).await?;
+            let copier = Copier {
+                cluster,
+                client,
+                hold,
+                storage: &*backups.storage,
+                writer: &*writer,
+                share: (!self.verify).then_some(share),
+                listed,
+                needed: RefCell::default(),
+            };
             let make_space = async |must_free| attempt.prune(&*writer, self, false, must_free).await.removed;
-            // While blobs are lost, any older backup may be the last one with a complete image.
-            let (copied, removed) = self.copy(&copier, (begun.lost_blobs == 0).then_some(make_space)).await?;
+            // While anything is lost, any older backup may be the last one with a complete image.
+            let is_intact = begun.lost_blobs == 0 && begun.incomplete_images.is_empty();
+            let (copied, removed) = self.copy(backups, &copier, is_intact.then_some(make_space)).await?;
             let began_at =
                 humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(attempt.began_ms));
             let description = BackupDescription {
-                lineage: begun.history.as_ref().map(|history| Lineage::new(history, attempt.began_ms)),
+                lineage: begun.history.as_ref().map(Lineage::new),
+                verified_share: Some(share.0),
+                incomplete_images: begun.incomplete_images.clone(),
                 ..copied.contents.describe(begun.id, began_at.to_string(), copied.metadata, &copied.lost)
             };
-            let backup = backups.prepare(description, &copied.contents, self.prune_other_clusters).await?;
+            let backup = backups.prepare(description, &copied.contents).await?;
             Ok((Rc::clone(&writer), backup, copied, removed))
         };
         let copied = tokio::select! {
@@ -223,7 +246,7 @@ impl Backup {
         let crate::backup_dir::Backup { name, mut description } = backup;
         description.documents.clear();
         let (missing_blobs, mut pruned) = (copied.lost.missing, PruneResult::default());
-        let complete = missing_blobs.is_empty();
+        let complete = missing_blobs.is_empty() && description.incomplete_images.is_empty();
         // A node of an earlier version reports no history, and cannot record this either. This comes before anything
         // else can fail, because the next backup takes a missing record for a rollback.
         if complete && begun.history.is_some() {
@@ -243,14 +266,23 @@ impl Backup {
             };
         }
         pruned.removed.splice(..0, removed_for_space);
-        let (repairable, copied) = (copied.lost.found.len(), copied.amount);
-        Ok(Some(Report { name, description, copied, complete, missing_blobs, pruned, repairable }))
+        Ok(Some(Report {
+            name,
+            description,
+            copied: copied.amount,
+            complete,
+            missing_blobs,
+            verification: copied.verification,
+            pruned,
+            repairable: copied.lost.found.len(),
+        }))
     }
 
     /// Copies everything. If the disk fills up, `make_space` may delete backups to free a number of bytes. Also
     /// returns the names of those backups.
     async fn copy(
         &self,
+        backups: &BackupDir,
         copier: &Copier<'_>,
         make_space: Option<impl AsyncFn(u64) -> Vec<String>>,
     ) -> Result<(Copied, Vec<String>), Failure> {
@@ -282,16 +314,19 @@ impl Backup {
                     bytes => format!("Add at least {} of space", human_bytes(bytes)),
                 };
                 let or_else = match (make_space, self.keep.get()) {
-                    (None, _) => ": no older backup is deleted while the cluster has lost blobs",
+                    (None, _) => ": no older backup is deleted while the cluster has lost blobs or platforms",
                     (_, 1) => ", and run it again",
                     _ => {
                         ", or run it again with a lower --keep, which deletes older backups if that frees enough"
                     }
                 };
-                let is_restored = copier.is_restored && !self.prune_other_clusters;
-                let others =
-                    " The original cluster's last backups are deleted only with --prune-other-clusters.";
-                format!("The backup is unfinished. {add}{or_else}.{}", if is_restored { others } else { "" })
+                let others = match !self.prune_other_clusters
+                    && backups.has_other_cluster(copier.cluster).await?
+                {
+                    true => " The backups of other clusters are deleted only with --prune-other-clusters.",
+                    false => "",
+                };
+                format!("The backup is unfinished. {add}{or_else}.{others}")
             }
             _ => "The backup is unfinished, and earlier ones are intact. Run it again to resume.".to_owned(),
         };
@@ -343,6 +378,10 @@ impl Report {
         let state = if self.complete { "complete" } else { "INCOMPLETE" };
         let (name, contents, copied) = (&self.name, summary(&self.description), &self.copied);
         let mut text = format!("The backup {name} is {state}: {contents}.\nCopied {copied}.");
+        let repaired = self.verification.repaired_files.len() as u64;
+        if repaired > 0 {
+            text += &format!(" Replaced {}: check the backup's disk.", pluralize(repaired, "corrupt file"));
+        }
         if !removed.is_empty() {
             text += &format!(" Removed {}.", removed.join(", "));
         }
@@ -356,12 +395,9 @@ impl Report {
             text +=
                 &format!("\nKept for gc.grace: {} that no backup lists.", pluralize(*unknown_files, "file"));
         }
-        for OtherCluster { cluster_id, backups, kept_until, .. } in other_clusters {
-            text += &format!(
-                "\nKept until {kept_until}: {} of the cluster {cluster_id}. If it is gone, --prune-other-clusters ends \
-                 that early.",
-                pluralize(backups.len() as u64, "backup")
-            );
+        if !other_clusters.is_empty() {
+            text += "\nKept the backups of other clusters. If those are gone, --prune-other-clusters lets newer backups replace them:";
+            text.extend(other_clusters.iter().map(|other| format!("\n  {other}")));
         }
         text
     }

@@ -10,6 +10,8 @@ mod contents;
 mod description;
 mod prune;
 mod rollback;
+mod select;
+mod share;
 mod writers;
 
 use std::path::Path;
@@ -23,8 +25,9 @@ use crate::failure::Failure;
 pub use contents::{Contents, LostBlobs};
 pub use description::{BackupDescription, FORMAT, Lineage};
 pub use prune::{PruneOptions, PruneResult};
-use writers::Choice;
-pub use writers::OtherCluster;
+pub use select::{Newest, Wanted};
+pub use share::Share;
+pub use writers::ClusterBackups;
 
 /// An error in a backup directory.
 #[derive(Debug, thiserror::Error)]
@@ -45,14 +48,6 @@ pub struct Backup {
     pub name: String,
     /// The backup's description.
     pub description: BackupDescription,
-}
-
-/// The backup to restore.
-pub struct Selected {
-    /// The backup.
-    pub backup: Backup,
-    /// Names the alternative, if two clusters write to the directory.
-    pub warning: Option<String>,
 }
 
 /// A directory of backups.
@@ -98,65 +93,13 @@ impl BackupDir {
         Ok(all)
     }
 
-    /// Returns the default among the backups `names`, of which `newest` is the last.
-    async fn select_default(&self, names: &[String], newest: Backup) -> Result<Selected, LayoutError> {
-        let all = self.read_all(names).await?;
-        let Some(Choice { backup, other: Some((other, is_copy)) }) = writers::choose(&all) else {
-            return Ok(Selected { backup: newest, warning: None });
-        };
-        let warning = format!(
-            "two clusters have written to {}. Using {}, the newest backup of the cluster {}. The newest of the cluster {}{} \
-             is {5}: to use that instead, add --backup {5}",
-            self.storage.path("").display(),
-            backup.name,
-            backup.description.cluster_id,
-            other.description.cluster_id,
-            if is_copy { ", which started as a copy," } else { "" },
-            other.name
-        );
-        Ok(Selected { backup: backup.clone(), warning: Some(warning) })
-    }
-
-    /// Returns the backup with this name or number. The default is the newest, or of two writers, the original's.
+    /// Returns whether the directory has a backup of another cluster than this one.
     ///
     /// # Errors
-    /// Fails if there is no such backup, or if none is given and the last run was interrupted before it was complete.
-    pub async fn select(&self, wanted: Option<&str>) -> Result<Selected, BackupError> {
-        let (names, unfinished, dir) =
-            (self.names().await?, self.storage.unfinished().await?, self.storage.path(""));
-        let dir = dir.display();
-        let is_wanted = |name: &&String| {
-            wanted.is_some_and(|wanted| *name == wanted || number(name) == wanted.parse().ok())
-        };
-        let matching: Vec<&str> = names.iter().filter(is_wanted).map(String::as_str).collect();
-        let why = match (matching.first(), names.last(), wanted) {
-            _ if matching.len() > 1 => {
-                format!("two clusters have used this number in {dir}: specify one of {}", matching.join(", "))
-            }
-            (Some(name), ..) => return Ok(Selected { backup: self.read(name).await?, warning: None }),
-            (_, None, _) if unfinished.is_some() => format!(
-                "the only backup in {dir} was interrupted or is still running: run `trow backup` again to resume it"
-            ),
-            (_, None, _) => format!(
-                "no backup found in {dir}: specify the directory that `trow backup` wrote, which contains {DESCRIPTIONS}"
-            ),
-            (_, _, Some(wanted)) => {
-                format!("backup {wanted:?} not found in {dir}; available: {}", names.join(", "))
-            }
-            (_, Some(last), None) => {
-                let backup = self.read(last).await?;
-                if unfinished.is_none_or(|marker| marker.backup == Some(backup.description.id)) {
-                    return Ok(self.select_default(&names, backup).await?);
-                }
-                let Selected { backup: Backup { name: last, .. }, .. } =
-                    self.select_default(&names, backup).await?;
-                format!(
-                    "the last backup to {dir} was interrupted or is still running: run `trow backup` again, or use \
-                     the last complete one with --backup {last}"
-                )
-            }
-        };
-        Err(BackupError::Unsuitable(why))
+    /// Fails if the directory cannot be listed, or a request to a bucket fails.
+    pub async fn has_other_cluster(&self, cluster: ClusterId) -> Result<bool, LayoutError> {
+        let all = self.read_all(&self.names().await?).await?;
+        Ok(all.iter().any(|backup| backup.description.cluster_id != cluster))
     }
 
     /// Starts a new backup. `clusters` lists the cluster being backed up and those that it descends from.
@@ -195,8 +138,7 @@ impl BackupDir {
         Ok(self.storage.begin(id).await?)
     }
 
-    /// Assigns the next name to a new backup, and detects whether its cluster was rolled back, or is a copy. One that
-    /// `is_sole_writer` counts as an original from now on.
+    /// Assigns the next name to a new backup, and detects whether its cluster was rolled back.
     ///
     /// # Errors
     /// Fails on an I/O error.
@@ -204,16 +146,8 @@ impl BackupDir {
         &self,
         mut description: BackupDescription,
         contents: &Contents,
-        is_sole_writer: bool,
     ) -> Result<Backup, LayoutError> {
         let earlier = self.names().await?;
-        match &mut description.lineage {
-            Some(lineage) if is_sole_writer => lineage.claimed_ms = lineage.began_ms,
-            Some(lineage) => {
-                writers::inherit(&self.read_all(&earlier).await?, description.cluster_id, lineage)
-            }
-            None => {}
-        }
         description.rolled_back = self.rolled_back(&earlier, &description, contents).await?;
         let next = earlier.last().and_then(|name| number(name)).unwrap_or(0) + 1;
         let mut name = format!("{next:06}-{}", description.began_at.replace(['-', ':'], ""));
@@ -235,8 +169,7 @@ impl BackupDir {
         contents: &Contents,
         writer: &dyn Writer,
     ) -> Result<(), Failure> {
-        let all = self.read_all(&self.names().await?).await?;
-        if all.iter().all(|other| other.description.cluster_id == backup.description.cluster_id) {
+        if !self.has_other_cluster(backup.description.cluster_id).await? {
             return Ok(());
         }
         let stored = self.storage.blobs().await?;

@@ -4,6 +4,7 @@
 
 pub(crate) mod address;
 pub(crate) mod credentials;
+mod default_token;
 pub(crate) mod docker;
 pub(crate) mod logins;
 pub mod registry;
@@ -29,6 +30,7 @@ use super::connect_error;
 use super::failure::Failure;
 use super::output::note;
 use credentials::{Credentials, TOKEN_FILES};
+use default_token::DefaultToken;
 pub use server::{CONNECTION, Server};
 
 /// The read timeout for a streamed response.
@@ -89,6 +91,8 @@ pub struct Client {
     http: reqwest::Client,
     base: Url,
     credentials: Option<Credentials>,
+    /// Takes precedence if the server belongs to its cluster.
+    default_token: Option<DefaultToken>,
     /// Whether the server comes from the saved login.
     is_saved: bool,
 }
@@ -179,7 +183,7 @@ impl Client {
     /// Sends a request, and returns the body of a successful response.
     async fn response_body(&self, request: RequestBuilder) -> Result<Bytes, ClientError> {
         let no_server = |error| self.connection_error(&error);
-        let reply = request.send().await.map_err(no_server)?;
+        let reply = self.send(request).await.map_err(no_server)?;
         let status = reply.status();
         let body = reply.bytes().await.map_err(no_server)?;
         if !status.is_success() {
@@ -224,7 +228,7 @@ impl Client {
     }
 
     async fn begin_stream(&self, request: RequestBuilder) -> Result<Response, ClientError> {
-        let reply = self.with_timeout(request.timeout(STREAM_MAX).send()).await?;
+        let reply = self.with_timeout(self.send(request.timeout(STREAM_MAX))).await?;
         match reply.status() {
             status if status.is_success() => Ok(reply),
             status => Err(self.response_error(status, &self.with_timeout(reply.bytes()).await?)),
@@ -249,23 +253,35 @@ impl Client {
     }
 
     fn request<R>(&self, call: &Call<R>) -> RequestBuilder {
-        let request = self.authenticated(call.method.clone(), &call.uri, call.is_change);
+        let request = self.build(call.method.clone(), &call.uri, call.is_change);
         if call.body.is_empty() { request } else { request.body(call.body.clone()) }
     }
 
-    /// Builds a request with the credentials. Before a command's first change, names a server that it did not specify.
-    fn authenticated(&self, method: Method, path: &str, is_change: bool) -> RequestBuilder {
+    /// Builds a request for [`Client::send`]. Before a command's first change, names a server that it did not specify.
+    fn build(&self, method: Method, path: &str, is_change: bool) -> RequestBuilder {
         static NAMED: Once = Once::new();
         if is_change && self.is_saved {
             NAMED
                 .call_once(|| note(&format_args!("using the saved server {}", address::display(&self.base))));
         }
-        let request =
-            self.http.request(method, format!("{}{path}", self.base.as_str().trim_end_matches('/')));
-        match &self.credentials {
-            Some(credentials) => credentials.authenticate(request),
-            None => request,
+        self.http.request(method, format!("{}{path}", self.base.as_str().trim_end_matches('/')))
+    }
+
+    /// Sends a request with the credentials.
+    async fn send(&self, request: RequestBuilder) -> reqwest::Result<Response> {
+        if let Some(token) = &self.default_token
+            && let Some(unavailable) = token.choose(self).await?
+        {
+            return Ok(unavailable);
         }
+        match self.sent_credentials() {
+            Some(credentials) => credentials.authenticate(request).send().await,
+            None => request.send().await,
+        }
+    }
+
+    fn sent_credentials(&self) -> Option<&Credentials> {
+        self.default_token.as_ref().map_or(self.credentials.as_ref(), DefaultToken::credentials)
     }
 
     fn connection_error(&self, error: &reqwest::Error) -> ClientError {
@@ -284,13 +300,14 @@ impl Client {
         match (status, response.message("\n")) {
             (StatusCode::UNAUTHORIZED, why) => {
                 let (server, why) = (address::display(&self.base), why.unwrap_or_else(|| status.to_string()));
-                ClientError::Rejected(match &self.credentials {
+                let withheld = self.default_token.as_ref().and_then(DefaultToken::withheld);
+                let withheld =
+                    withheld.unwrap_or_else(|| format!("none is readable in {}", TOKEN_FILES.join(" or ")));
+                ClientError::Rejected(match self.sent_credentials() {
                     Some(_) if response.lacks_permission() => why,
                     Some(credentials) => credentials.rejection(&server, &why),
                     None => format!(
-                        "not logged in: run `trow login {server}`, or pass the admin token with --token-file; none is \
-                         readable in {}",
-                        TOKEN_FILES.join(" or ")
+                        "not logged in: run `trow login {server}`, or pass the admin token with --token-file; {withheld}"
                     ),
                 })
             }

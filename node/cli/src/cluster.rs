@@ -63,10 +63,16 @@ pub enum Cluster {
         #[command(flatten)]
         server: Server,
     },
-    /// Remove a node immediately and permanently; blobs with no other replica are lost
+    /// Remove a node: drain it if it is running, or else check that no image depends on it
     Remove {
         /// Node name or ID
         node: String,
+        /// Remove the node immediately, even if images are lost
+        #[arg(long)]
+        force: bool,
+        /// Exit with code 1 after this time, such as 30m; the drain continues
+        #[arg(long, default_value = "1h", value_parser = trow_api_policy::duration::parse)]
+        timeout: Duration,
         /// Output format
         #[arg(long, short, default_value = "table")]
         output: Output,
@@ -114,13 +120,15 @@ impl Cluster {
             Cluster::Drain { node, timeout, output, server } => {
                 let client = server.client()?;
                 let done = block_on(async { Ok(client.call(DrainMember { node: node.clone() }).await?) })?;
-                block_on(wait::until_left(&client, &node, timeout))?;
+                block_on(wait::until_left(&client, &done, timeout))?;
                 note(&RETIRED_DISK);
                 print_result(output, &done, &format!("{node} has left the cluster"))
             }
-            Cluster::Remove { node, output, server } => {
+            Cluster::Remove { node, force, timeout, output, server } => {
                 let client = server.client()?;
-                let done = block_on(async { Ok(client.call(RemoveMember { node: node.clone() }).await?) })?;
+                let done =
+                    block_on(async { Ok(client.call(RemoveMember { node: node.clone(), force }).await?) })?;
+                block_on(wait::until_left(&client, &done, timeout))?;
                 note(&RETIRED_DISK);
                 print_result(output, &done, &format!("{node} was removed"))
             }

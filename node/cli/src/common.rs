@@ -32,7 +32,7 @@ impl Common {
 
     /// Notes that the command has no credentials, which has this `effect` on its result.
     pub(crate) fn note_if_anonymous(&self, effect: &str) -> Result<(), Failure> {
-        if self.server.connection()?.credentials.is_none() {
+        if self.server.connection()?.sent_credentials().is_none() {
             note(&format_args!("not logged in, so {effect}: run `trow login`"));
         }
         Ok(())

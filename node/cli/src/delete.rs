@@ -28,7 +28,7 @@ pub struct Delete {
     /// One or more of REPO:TAG and REPO@DIGEST, or one REPO to delete the whole repository (requires admin)
     #[arg(required = true, value_name = "IMAGE")]
     images: Vec<ImageName>,
-    /// Delete even if the image is in use in Kubernetes or has an immutable tag (requires admin)
+    /// Delete even if the image is in use in Kubernetes, has an immutable tag or is part of an index (requires admin)
     #[arg(long)]
     force: bool,
     /// Show what would be deleted

@@ -24,6 +24,9 @@ pub enum Failure {
     /// A backup or restore finished, but lacks referenced blobs: 4. Retrying does not help.
     #[error("{0}")]
     Incomplete(String),
+    /// A revocation is in force, but these members have not confirmed it: 5.
+    #[error("the change is in force, but not confirmed by {}", .0.join(", "))]
+    Unconfirmed(Vec<String>),
     /// The reader closed the output, as `head` does: 0, with no message.
     #[error("the output was closed")]
     OutputClosed,
@@ -34,6 +37,11 @@ impl Failure {
     pub(crate) fn if_stale(stale: bool, printed: Result<(), Failure>) -> Result<(), Failure> {
         let why = "no quorum: this is the last known state; see `trow cluster status`";
         if stale { Err(Failure::Unavailable(why.to_owned()).after(printed)) } else { printed }
+    }
+
+    /// Returns the outcome of printing a revocation, or a failure if any members have not confirmed it.
+    pub(crate) fn if_unconfirmed(members: &[String], printed: Result<(), Failure>) -> Result<(), Failure> {
+        if members.is_empty() { printed } else { Err(Failure::Unconfirmed(members.to_vec()).after(printed)) }
     }
 
     /// Returns the failure to report after printing a result: this one, unless printing also failed. A closed

@@ -23,7 +23,7 @@ use super::output::{Output, note};
 use super::spinner::spinner;
 use super::transfer::contents::Repositories;
 use super::transfer::{LISTED_MAX, report, run_blocking, with_outcome};
-use conflicts::TagConditions;
+use conflicts::{Choices, TagConditions};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -33,8 +33,8 @@ Examples:
   trow import written-by-skopeo --into team/app
   trow import saved-by-cosign --into team/app --tag v1
 
-Corrupt data and conflicts with immutable tags are found before anything changes. Tags are set last. Existing tags \
-are overwritten, but existing signatures are kept. If the import is interrupted, run it again to resume. See \
+Corrupt data and conflicting tags are found before anything changes. Tags are set last. An existing tag is moved only \
+if the import's is newer, and existing signatures are kept. If the import is interrupted, run it again to resume. See \
 docs/operations/export-and-import.md.";
 
 /// `trow import`.
@@ -51,6 +51,9 @@ pub struct Import {
     /// Leave conflicting tags unchanged and import the rest
     #[arg(long)]
     skip_conflicts: bool,
+    /// Also move the tags that may be newer in the registry than in the import
+    #[arg(long)]
+    overwrite: bool,
     /// Directory for the temporary copy of a compressed or piped archive [default: $TMPDIR, /var/tmp or /tmp]
     #[arg(long, value_name = "DIR")]
     temp_dir: Option<PathBuf>,
@@ -100,7 +103,8 @@ impl Import {
         check::skip_denied_attachments(&registry, &naming, &mut plan).await?;
         check::destination(&registry, &plan).await?;
         self.visibility.keep_stricter(&registry, &mut plan).await?;
-        let conditions = conflicts::resolve(&registry, &mut layout, &mut plan, self.skip_conflicts).await?;
+        let choices = Choices { skip: self.skip_conflicts, overwrite: self.overwrite };
+        let conditions = conflicts::resolve(&registry, &mut layout, &mut plan, choices).await?;
         check::blobs(&registry, &layout, &plan).await?;
         Ok(Checked { registry, layout, plan, conditions })
     }

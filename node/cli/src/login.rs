@@ -93,6 +93,7 @@ impl Login {
                 .clone()
                 .or_else(|| previous.as_ref()?.tls_server_name.clone()),
             credentials: None,
+            default_token: None,
             is_saved: false,
         };
         let last_user = previous.as_ref().map(|login| login.user.as_str());

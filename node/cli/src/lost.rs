@@ -1,4 +1,6 @@
-//! `trow lost`: lists the images that have lost blobs, and uploads those blobs again from a directory or bucket.
+//! `trow lost`: lists the images that have lost blobs or platforms, and uploads those again from a directory or bucket.
+
+mod manifests;
 
 use std::collections::BTreeMap;
 
@@ -27,18 +29,18 @@ Examples:
   trow lost repair /mnt/backups/trow
   crane pull --format oci docker.io/library/alpine:3 alpine && trow lost repair alpine
 
-Only the lost blobs are uploaded. No tag or manifest changes, and the directory is only read.
-Quotas do not apply. Exit code 1 if an upload fails, or an image still lacks a blob afterwards.";
+Only the lost blobs and platforms are uploaded. No tag changes, and the directory is only read.
+Quotas do not apply to lost blobs. Exit code 1 if an upload fails, or an image is still incomplete afterwards.";
 
 /// `trow lost`.
 #[derive(Debug, Subcommand)]
 pub enum Lost {
-    /// List every image that cannot be pulled because no node has one of its blobs
+    /// List every image that cannot be pulled because it has lost a blob or a platform
     List {
         #[command(flatten)]
         common: Common,
     },
-    /// Upload the lost blobs from a backup directory or any other OCI image layout
+    /// Upload the lost blobs and platforms from a backup directory or any other OCI image layout
     #[command(after_help = REPAIR_HELP)]
     Repair {
         /// The directory that `trow backup` or `trow export` wrote, another OCI image layout, or s3://BUCKET/PREFIX
@@ -55,6 +57,8 @@ pub enum Lost {
 #[derive(Serialize)]
 struct Repaired {
     repaired: Vec<Digest>,
+    /// The lost manifests that were pushed again.
+    repaired_manifests: Vec<Digest>,
     /// The blobs that the directory contains, but that failed to upload.
     failed: Vec<Digest>,
     still_lost: LostBlobList,
@@ -70,9 +74,15 @@ impl Lost {
             }
             Lost::Repair { dir, bucket, common } => {
                 let done = block_on(repair(&*dir.open(&bucket)?, &common))?;
-                let printed = common.print(&done, |Repaired { repaired, still_lost, .. }| {
-                    format!("Repaired {}.\n{}", pluralize(repaired.len() as u64, "blob"), list(still_lost))
-                });
+                let printed =
+                    common.print(&done, |Repaired { repaired, repaired_manifests, still_lost, .. }| {
+                        let blobs = pluralize(repaired.len() as u64, "blob");
+                        let manifests = match repaired_manifests.len() as u64 {
+                            0 => String::new(),
+                            count => format!(" and {}", pluralize(count, "manifest")),
+                        };
+                        format!("Repaired {blobs}{manifests}.\n{}", list(still_lost))
+                    });
                 match done.still_lost.blobs.iter().filter(|blob| !blob.images.is_empty()).count() as u64 {
                     _ if done.still_lost.stale => Err(Failure::Stale.after(printed)),
                     _ if !done.failed.is_empty() => {
@@ -82,7 +92,12 @@ impl Lost {
                         ))
                         .after(printed))
                     }
-                    0 => printed,
+                    0 if done.still_lost.manifests.is_empty() => printed,
+                    0 => {
+                        let left = pluralize(done.still_lost.manifests.len() as u64, "lost manifest");
+                        Err(Failure::Failed(format!("{left} could not be restored from {dir}"))
+                            .after(printed))
+                    }
                     left => {
                         let why = format!("{dir} has no intact file for {}", pluralize(left, "lost blob"));
                         Err(Failure::Failed(why).after(printed))
@@ -129,10 +144,19 @@ async fn repair(storage: &dyn Storage, common: &Common) -> Result<Repaired, Fail
     for (digest, is_repaired) in uploads.await?.into_iter().flatten() {
         if is_repaired { &mut repaired } else { &mut failed }.push(digest);
     }
-    Ok(Repaired { repaired, failed, still_lost: client.call(ListLostBlobs {}).await? })
+    let repaired_manifests = manifests::repair(&registry, storage, &lost.manifests).await;
+    Ok(Repaired { repaired, repaired_manifests, failed, still_lost: client.call(ListLostBlobs {}).await? })
 }
 
 fn list(lost: &LostBlobList) -> String {
+    match (lost.blobs.is_empty(), lost.manifests.is_empty()) {
+        (_, true) => list_blobs(lost),
+        (true, false) => manifests::list(&lost.manifests),
+        (false, false) => format!("{}\n\n{}", list_blobs(lost), manifests::list(&lost.manifests)),
+    }
+}
+
+fn list_blobs(lost: &LostBlobList) -> String {
     if lost.blobs.is_empty() {
         return match lost.stale {
             true => "No blob was recorded as lost when this node last had a quorum.".to_owned(),

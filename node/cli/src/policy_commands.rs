@@ -133,7 +133,7 @@ impl PolicyCommands {
                 set.revision
             ));
         }
-        match common.output {
+        let printed = match common.output {
             Output::Json => print_json(&set),
             Output::Table => {
                 print_warnings(&set.warnings);
@@ -147,7 +147,8 @@ impl PolicyCommands {
                 };
                 print_line(&format!("{} is now at revision {}{converted}", self.name, set.revision))
             }
-        }
+        };
+        Failure::if_unconfirmed(&set.unconfirmed, printed)
     }
 }
 

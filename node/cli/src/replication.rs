@@ -78,14 +78,14 @@ pub enum Replication {
         #[command(flatten)]
         common: Common,
     },
-    /// Release a held rule, or replace one local image with the source's
+    /// Release a held rule, or overwrite an image that was changed at its destination
     #[command(
         after_help = "For a secondary rule, this lists what only this site has, and exits with 1 if there is anything."
     )]
     Approve {
         /// Name of the rule
         rule: String,
-        /// REPO:TAG or REPO@DIGEST to copy, even if it was changed or deleted here or is immutable
+        /// REPO:TAG or REPO@DIGEST to copy, even if it was changed or deleted at the destination, or is immutable here
         image: Option<String>,
         /// Start a secondary rule although it deletes what only this site has
         #[arg(long, conflicts_with = "image")]
@@ -152,7 +152,7 @@ impl Replication {
                 }
                 common.call(ApproveRule { rule: rule.clone(), image: image.clone(), discard: None })?;
                 common.print(&json!({ "rule": rule, "image": image }), |_| match &image {
-                    Some(image) => format!("Queued {image}. The source's image replaces the local one."),
+                    Some(image) => format!("Queued {image}. It replaces the image at the destination."),
                     None => format!("The rule {rule} continues."),
                 })
             }

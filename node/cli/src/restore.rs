@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use futures::{StreamExt as _, stream};
 use indicatif::ProgressBar;
 use reqwest::Body;
 use tokio::time::{Instant, sleep};
@@ -20,7 +21,7 @@ use trow_api_admin::endpoints::backup::{
 use trow_api_admin::endpoints::cluster::GetStatus;
 use trow_api_admin::endpoints::policy::{GetImagePolicy, SetImagePolicy};
 use trow_api_admin::text::pluralize;
-use trow_api_admin::types::backup::RestoreStatus;
+use trow_api_admin::types::backup::{ConfigurationItem, RestoreStatus};
 use trow_api_admin::types::recovery::steps_to_repeat;
 use trow_api_admin::types::status::{ClusterStatus, MemberCondition};
 use trow_layout::{Blob, LayoutError};
@@ -33,10 +34,9 @@ use super::client::{Client, ClientError, block_on};
 use super::common::Common;
 use super::failure::Failure;
 use super::new_cluster;
-use super::output::note;
 use super::spinner::spinner;
 use super::transfer::{concurrently, progress, with_outcome};
-use crate::backup_dir::{BackupDescription, BackupDir, Contents, LostBlobs};
+use crate::backup_dir::{Backup, BackupDescription, BackupDir, Contents, LostBlobs, Wanted};
 use crate::backup_storage::{BucketOptions, Location, Storage, file_state};
 use report::Report;
 
@@ -51,10 +51,11 @@ Examples:
 Start a new cluster of any size first, and point --server at one of its nodes. The cluster rejects pushes until the \
 restore finishes. If the restore is interrupted, run it again to resume. See docs/operations/backup.md.
 
-The backup's policies and accounts replace the new cluster's. If it has any, the command lists them first, and asks on \
-a terminal.
+If the new cluster has policies or accounts of its own, the command lists them and needs --keep-existing or --yes. \
+Declared ones are always kept. An older backup is restored with the revocations in its cluster's newest one, and single \
+sign-on users must log in again.
 
-Exit code 4 means that blobs were missing from the backup or skipped with --skip-corrupt. Everything else is \
+Exit code 4 means that blobs or platforms were missing from the backup or skipped with --skip-corrupt. Everything else is \
 restored, and `trow lost list` shows the images that cannot be pulled.";
 
 const UNCHANGED: &str = "Nothing was changed.";
@@ -76,9 +77,12 @@ pub struct Restore {
     /// Backup directory or s3://BUCKET/PREFIX written by `trow backup`
     #[arg(required_unless_present = "cancel", value_parser = Location::parser())]
     dir: Option<Location>,
-    /// Name or number of the backup to restore [default: the newest; of two clusters, the original's]
+    /// Name or number of the backup to restore [default: the newest]
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
+    /// Restore the newest backup of this cluster, if several have written to the directory
+    #[arg(long, value_name = "ID", conflicts_with = "backup")]
+    cluster: Option<ClusterId>,
     /// Only verify the backup's files; no server is needed
     #[arg(long)]
     check: bool,
@@ -88,11 +92,14 @@ pub struct Restore {
     /// Keep the new cluster's policies and accounts, in place of the backup's with the same names
     #[arg(long, conflicts_with = "check")]
     keep_existing: bool,
-    /// Replace the new cluster's policies and accounts without asking
+    /// Replace the new cluster's policies and accounts with the backup's
     #[arg(long, short, conflicts_with = "check")]
     yes: bool,
+    /// Restore the backup's policies and accounts, although a newer backup has other policies or is corrupt
+    #[arg(long, conflicts_with = "check")]
+    older_policies: bool,
     /// Abort an interrupted restore, so that the cluster accepts pushes again
-    #[arg(long, conflicts_with_all = ["dir", "backup", "check", "without_damaged", "keep_existing", "yes"])]
+    #[arg(long, conflicts_with_all = ["dir", "backup", "cluster", "check", "without_damaged", "keep_existing", "yes", "older_policies"])]
     cancel: bool,
     #[command(flatten)]
     bucket: BucketOptions,
@@ -115,8 +122,10 @@ impl Restore {
             return printed;
         }
         let lacking = report.damaged.iter().chain(&report.missing_blobs);
-        let named: String =
-            lacking.take(LISTED_MAX).map(|digest| format!("{digest} is not in the backup\n")).collect();
+        let blobs = lacking.map(|digest| format!("{digest} is not in the backup\n"));
+        let images =
+            report.backup.incomplete_images.iter().map(|image| format!("{image} has lost a platform\n"));
+        let named: String = blobs.chain(images).take(LISTED_MAX).collect();
         let next = match report.cluster_id {
             Some(_) => "Run `trow lost list` for the affected images and how to repair them.",
             None => "The cluster had lost them before the backup. Everything else can be restored.",
@@ -126,9 +135,10 @@ impl Restore {
 
     async fn restore(&self, dir: &Location) -> Result<Report, Failure> {
         let (backups, unchanged) = (BackupDir { storage: dir.open(&self.bucket)? }, with_outcome(UNCHANGED));
-        let selected = backups.select(self.backup.as_deref()).await.map_err(|why| unchanged(why.into()))?;
-        selected.warning.iter().for_each(|warning| note(&format_args!("warning: {warning}")));
-        let mut report = Report::new(selected.backup);
+        let wanted = self.backup.as_deref().map_or(Wanted::Newest(self.cluster), Wanted::Named);
+        let chosen = backups.select(wanted).await.map_err(|why| unchanged(why.into()))?;
+        let newest = backups.newest_after(&chosen).await.map_err(|why| unchanged(why.into()))?;
+        let mut report = Report::new(chosen);
         let (storage, id) = (&*backups.storage, report.backup.id.to_string());
         if self.check {
             return self.intact_blobs(storage, true, &mut report).await.map(|_| report);
@@ -137,17 +147,28 @@ impl Restore {
         // Check this before reading the files, which may take hours.
         let looked = client.call(GetRestore { id }).await.map_err(|why| unchanged(why.into()))?;
         if let RestoreStatus::Done { cluster_id } = looked {
-            let pending = pending_steps(&client, &report).await;
+            let pending = pending_steps(&client, &report, None).await;
             return Ok(Report { cluster_id: Some(cluster_id), was_restored_before: true, pending, ..report });
         }
-        if looked != RestoreStatus::NoCluster {
-            self.check_existing(&client, &report.backup).await.map_err(&unchanged)?;
+        let own = match looked {
+            RestoreStatus::NoCluster => Vec::new(),
+            _ => self.own_objects(&client, &report.backup).await.map_err(&unchanged)?,
+        };
+        if !self.keep_existing && own.iter().any(|item| item.digest.is_some() && item.name == "image") {
+            existing::warn_if_unenforceable(&client, &report.backup).await;
         }
+        if !self.older_policies {
+            let kept = if self.keep_existing { &own[..] } else { &[] };
+            existing::require_known_revocations(&report.backup, &newest, kept).map_err(&unchanged)?;
+        }
+        let newest = newest.intact;
         let blobs = self.intact_blobs(storage, !dir.is_bucket(), &mut report).await.map_err(&unchanged)?;
         begin(&client, &report.backup).await?;
         // The cluster accepts no further changes, so this list is final.
-        let own = existing::find(&client, &report.backup).await.map_err(with_outcome(UNFINISHED))?;
-        *if self.keep_existing { &mut report.kept } else { &mut report.replaced } = own.unwrap_or_default();
+        let own = self.own_objects(&client, &report.backup).await.map_err(with_outcome(UNFINISHED))?;
+        let is_kept =
+            |item: &ConfigurationItem| self.keep_existing || existing::is_only_policy(&report.backup, item);
+        (report.kept, report.replaced) = own.into_iter().partition(is_kept);
         let corrupt = self.push(storage, blobs).await.map_err(with_outcome(UNFINISHED))?;
         self.reject_corrupt(&corrupt, &report).map_err(with_outcome(UNFINISHED))?;
         report.damaged.extend(corrupt.keys().map(|blob| blob.digest));
@@ -155,8 +176,9 @@ impl Restore {
         let status: ClusterStatus = with_retries(async || Ok(client.call(GetStatus::default()).await?))
             .await
             .map_err(with_outcome(UNFINISHED))?;
-        let cluster =
-            finish(&client, storage, &report, self.keep_existing).await.map_err(with_outcome(UNFINISHED))?;
+        let cluster = finish(&client, storage, &report, newest.as_ref(), self.keep_existing)
+            .await
+            .map_err(with_outcome(UNFINISHED))?;
         let up: Vec<String> = status
             .members
             .into_iter()
@@ -164,16 +186,22 @@ impl Restore {
             .map(|member| member.name)
             .collect();
         new_cluster::wait(&client, cluster, &up).await?;
-        Ok(Report { cluster_id: Some(cluster), pending: pending_steps(&client, &report).await, ..report })
+        let pending = pending_steps(&client, &report, newest.as_ref()).await;
+        let revocations_from = newest.map(|newest| newest.name);
+        Ok(Report { cluster_id: Some(cluster), revocations_from, pending, ..report })
     }
 
-    async fn check_existing(&self, client: &Client, backup: &BackupDescription) -> Result<(), Failure> {
-        if !self.keep_existing {
-            return existing::confirm(client, backup, self.yes).await;
+    /// Returns the cluster's own policies and accounts. Fails if it has any, and no flag decides about them.
+    async fn own_objects(
+        &self,
+        client: &Client,
+        backup: &BackupDescription,
+    ) -> Result<Vec<ConfigurationItem>, Failure> {
+        let items = existing::find(client, backup).await?;
+        if !self.keep_existing && !self.yes {
+            existing::require_none(&items)?;
         }
-        let unsupported =
-            |why| format!("failed to list what to keep: {why}. If the server is older, upgrade it");
-        existing::find(client, backup).await?.map(drop).map_err(|why| Failure::Failed(unsupported(why)))
+        Ok(items)
     }
 
     /// Checks all files, and returns the intact blobs. Without `read_all`, only their sizes are checked.
@@ -193,7 +221,9 @@ impl Restore {
         let (bad, mut whole): (Vec<Blob>, _) =
             contents.blobs.iter().partition(|blob| damaged.contains_key(blob));
         report.damaged = bad.iter().map(|blob| blob.digest).collect();
-        report.complete = Some(report.damaged.is_empty() && missing.is_empty());
+        report.complete = Some(
+            report.damaged.is_empty() && missing.is_empty() && report.backup.incomplete_images.is_empty(),
+        );
         report.missing_blobs = missing;
         whole.extend(found);
         Ok(whole)
@@ -288,20 +318,31 @@ async fn finish(
     client: &Client,
     storage: &dyn Storage,
     report: &Report,
+    newest: Option<&Backup>,
     keep_existing: bool,
 ) -> Result<ClusterId, Failure> {
     let _at_work = spinner("metadata".to_owned());
-    let rows = Body::wrap_stream(storage.open_blob(report.backup.metadata).await?);
-    let request =
-        FinishRestore { id: report.backup.id.to_string(), may_lack: report.damaged.len(), keep_existing };
+    let newest = newest.map(|newest| newest.description.metadata);
+    let mut files = Vec::new();
+    for file in newest.into_iter().chain([report.backup.metadata]) {
+        files.push(storage.open_blob(file).await?);
+    }
+    let rows = Body::wrap_stream(stream::iter(files).flatten());
+    let request = FinishRestore {
+        id: report.backup.id.to_string(),
+        may_lack: report.damaged.len(),
+        keep_existing,
+        newest_size: newest.map(|file| file.size),
+    };
     match client.call_and_wait(Call::streamed(request), Some(rows)).await? {
         RestoreStatus::Done { cluster_id } => Ok(cluster_id),
         other => Err(Failure::Failed(format!("invalid response from the server: {other:?}"))),
     }
 }
 
-async fn pending_steps(client: &Client, report: &Report) -> Vec<String> {
-    let mut steps = steps_to_repeat(&report.backup.began_at);
+async fn pending_steps(client: &Client, report: &Report, newest: Option<&Backup>) -> Vec<String> {
+    let revoked_until = newest.map_or(&report.backup.began_at, |newest| &newest.description.began_at);
+    let mut steps = steps_to_repeat(&report.backup.began_at, revoked_until);
     if report.backup.level < DISMISS_LEVEL && report.has_cached_images {
         steps.push(
             "This backup does not record which cached images are private. Configure the upstreams' credentials as before, \

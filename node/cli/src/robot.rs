@@ -118,7 +118,8 @@ impl Robot {
                 let groups = Some(group).filter(|groups| no_groups || !groups.is_empty());
                 let request =
                     RobotRequest { expires, groups, overlap: Some(overlap), ..RobotRequest::default() };
-                print_secret(&common.call(Call::json(RotateRobotSecret { name }, &request))?, &common)
+                let rotated = common.call(Call::json(RotateRobotSecret { name }, &request))?;
+                Failure::if_unconfirmed(&rotated.unconfirmed, print_secret(&rotated, &common))
             }
             Robot::List { common } => {
                 let list: RobotList = common.call(ListRobots {})?;
@@ -134,19 +135,21 @@ impl Robot {
             Robot::Disable { name, common } => {
                 let done = common.call(DisableRobot { name })?;
                 done.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
-                common.print(&done, |done| {
+                let printed = common.print(&done, |done| {
                     format!("disabled {} until it has a new secret", done.name.as_deref().unwrap_or_default())
-                })
+                });
+                Failure::if_unconfirmed(&done.unconfirmed, printed)
             }
             Robot::Delete { name, common } => {
                 let done = common.call(DeleteRobot { name: name.clone() })?;
                 done.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
-                common.print(&done, |done| {
+                let printed = common.print(&done, |done| {
                     format!(
                         "deleted {}",
                         done.name.clone().unwrap_or_else(|| format!("{ROBOT_PREFIX}{name}"))
                     )
-                })
+                });
+                Failure::if_unconfirmed(&done.unconfirmed, printed)
             }
         }
     }

@@ -15,6 +15,12 @@ use super::output::note;
 use super::table::{Table, fields};
 use super::token;
 
+const BLOCK_HELP: &str = "\
+This also disables each secret that the user received for a robot account that can do more than pull. The other \
+secrets keep working, so that Pods keep running.
+
+Exit codes: 1 the user is blocked, but knows a secret that still works; 5 a member has not confirmed the block.";
+
 /// `trow sso`.
 #[derive(Debug, Subcommand)]
 pub enum Sso {
@@ -26,7 +32,14 @@ pub enum Sso {
     /// Show a user's claims and tokens, and the robot accounts whose secret they received
     Show(UserArguments),
     /// End a user's sessions, delete their personal access tokens and reject their logins
-    Block(UserArguments),
+    #[command(after_help = BLOCK_HELP)]
+    Block {
+        #[command(flatten)]
+        arguments: UserArguments,
+        /// List the robot accounts whose secret the user received, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Let a blocked user log in again
     Unblock(UserArguments),
     /// End a user's sessions, and stop their personal access tokens until they log in again
@@ -64,8 +77,18 @@ impl Sso {
                 let details = common.call(GetSsoUser { user })?;
                 Failure::if_stale(details.stale, common.print(&details, format_details))
             }
-            Sso::Block(UserArguments { user, common }) => {
-                report(&common.call(BlockSsoUser { user })?, "blocked", &common)
+            Sso::Block { arguments: UserArguments { user, common }, dry_run } => {
+                let change = common.call(BlockSsoUser { user, dry_run })?;
+                let printed =
+                    report(&change, if dry_run { "dry run: would have blocked" } else { "blocked" }, &common);
+                if dry_run || change.robots.is_empty() {
+                    return printed;
+                }
+                let count = pluralize(change.robots.len() as u64, "robot account");
+                let why = format!(
+                    "the user is blocked, but can still pull with {count}: rotate them, and repeat this command"
+                );
+                Err(Failure::Failed(why))
             }
             Sso::Delete(UserArguments { user, common }) => {
                 report(&common.call(DeleteSsoUser { user })?, "deleted", &common)
@@ -76,7 +99,7 @@ impl Sso {
             Sso::Expire { user: None, common, .. } => {
                 let done = common.call(ExpireUncheckedUsers {})?;
                 done.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
-                common.print(&done, format_expired)
+                Failure::if_unconfirmed(&done.unconfirmed, common.print(&done, format_expired))
             }
             Sso::Unblock(UserArguments { user, common }) => {
                 let change = common.call(UnblockSsoUser { user })?;
@@ -96,13 +119,19 @@ fn report(change: &SsoUserChange, done: &str, common: &Common) -> Result<(), Fai
             robots.join("\n  ")
         ),
     };
+    let disabled = section(
+        &change.disabled_robots,
+        "The block disables the secrets that this user received for these robot accounts",
+    );
     let received =
         section(&change.robots, "This user received the secrets of these robot accounts, which still work");
     let unknown = section(
         &change.robots_with_unknown_recipient,
         "This user created these robot accounts, and it is unknown who received their secrets",
     );
-    common.print(change, |change| format!("{done} {}{received}{unknown}", escape(&change.name)))
+    let printed = common
+        .print(change, |change| format!("{done} {}{disabled}{received}{unknown}", escape(&change.name)));
+    Failure::if_unconfirmed(&change.unconfirmed, printed)
 }
 
 fn format_expired(ExpiredUsers { users, .. }: &ExpiredUsers) -> String {

@@ -82,7 +82,10 @@ impl Token {
                     None => common.call(RevokeToken { name: name.clone() })?,
                 };
                 done.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
-                common.print(&done, |_| format!("revoked the token {name}"))
+                Failure::if_unconfirmed(
+                    &done.unconfirmed,
+                    common.print(&done, |_| format!("revoked the token {name}")),
+                )
             }
         }
     }

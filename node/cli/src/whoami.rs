@@ -34,7 +34,7 @@ struct Report {
 impl Whoami {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let (identity, connection) = (self.common.call(GetIdentity {})?, self.common.server.connection()?);
-        let source = connection.credentials.as_ref().map(|credentials| &credentials.source);
+        let source = connection.sent_credentials().map(|credentials| &credentials.source);
         let logins = if source == Some(&Source::Login) { Logins::load()? } else { Logins::default() };
         let report = Report {
             server: address::display(&connection.base),

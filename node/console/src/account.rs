@@ -28,7 +28,7 @@ pub(crate) async fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
             ("It also ends if your account at the OIDC provider is disabled.", name)
         }
         Caller::Admin => ("Changing the admin token ends it immediately.", name),
-        Caller::Robot(_) | Caller::ScopedRobot(_) => {
+        Caller::Robot(_) | Caller::ScopedRobot(_) | Caller::Mirror => {
             ("It also ends when the robot account's secret expires or is revoked.", name)
         }
         Caller::Oidc(_) => ("It also ends if the OIDC provider's configuration changes.", "token"),

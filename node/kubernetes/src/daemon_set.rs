@@ -1,14 +1,16 @@
-//! Lets a DaemonSet's Pod check whether the DaemonSet still exists.
+//! Lets a DaemonSet's Pod check whether the DaemonSet still exists, and follow the mirror's secret.
 
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use futures::{Stream, StreamExt as _};
 use k8s_openapi::api::apps::v1::DaemonSet as Object;
-use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::api::core::v1::{Namespace, Secret};
+use kube::runtime::{WatchStreamExt as _, watcher};
 
 use super::api::KubernetesApi;
-use super::{ApiError, client_config};
+use super::{ApiError, client_config, mirror_secret};
 
 /// How long a terminating process retries the check. Kubernetes gives a Pod 30 s to stop.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -66,6 +68,25 @@ impl OwnDaemonSet {
     /// Returns the DaemonSet's name.
     pub fn name(&self) -> &DaemonSetName {
         &self.name
+    }
+
+    /// Yields the mirror's secret whenever the Secret with this name changes. Failures are logged and retried.
+    ///
+    /// A mounted Secret would be up to a minute late, and the first Pods after an installation could not pull.
+    pub fn secrets(&self, name: &str) -> impl Stream<Item = Option<String>> + use<> {
+        let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
+        let secrets =
+            watcher::watcher(self.api.namespaced::<Secret>(), config).default_backoff().applied_objects();
+        let passwords = secrets.filter_map(async |secret| {
+            let secret =
+                secret.inspect_err(|cause| tracing::warn!(%cause, "failed to watch the mirror's Secret"));
+            Some(mirror_secret::password(&secret.ok()?))
+        });
+        // A rotation empties the Secret first, and the earlier secret still works.
+        passwords.scan(None, |last, password| {
+            *last = password.or(last.take());
+            std::future::ready(Some(last.clone()))
+        })
     }
 
     /// Returns whether the DaemonSet has been deleted, or it or its namespace is being deleted.

@@ -18,6 +18,7 @@ mod failure_log;
 mod first_start;
 mod image_policy;
 mod leave;
+mod mirror_secret;
 mod names;
 mod namespaces;
 mod orphaned_members;
@@ -59,6 +60,7 @@ pub use events::{emit_event, emit_warning};
 pub use first_start::ensure_cluster_dir;
 pub use image_policy::{CommitError, Origin, PolicyController, PolicyStore};
 pub use leave::{are_all_stopping, is_replaced, is_scaled_down};
+pub use mirror_secret::{MIRROR_SECRET, MirrorSecretWriter};
 use names::Names;
 use namespaces::LabelCache;
 pub use namespaces::NamespaceLabels;
@@ -166,6 +168,12 @@ impl Kubernetes {
             name: set.clone(),
             replicas: scale.and_then(|scale| u32::try_from(scale.replicas).ok()),
         }
+    }
+
+    /// Returns the short names under which Pods reach the chart's Service.
+    pub fn service_names(&self) -> Vec<String> {
+        let Names { namespace, set, .. } = &*self.names;
+        vec![set.clone(), format!("{set}.{namespace}")]
     }
 
     /// Returns the chart's scan worker, if the Pod's variables name one.

@@ -154,7 +154,7 @@ impl Context {
             ))
         };
         let remote = self.remotes.get(name).ok_or_else(unknown)?;
-        if remote.settings.connection.auth_file.is_some() && access.revision().is_none() {
+        if remote.settings.connection.auth_file.is_some() && access.is_default() {
             return Err(CopyError::Local(format!(
                 "the remote {name} has credentials, and there is no access policy that protects its images: run `trow \
                  access set` first"

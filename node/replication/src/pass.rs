@@ -32,7 +32,7 @@ pub(crate) async fn begin(rule: &RuleHandle, is_requested: bool) -> Result<(), C
         rule.enqueue(&blocking(move || view.lane(id, Lane::Failed, usize::MAX)).await?, QueueCause::Request)
             .await?;
     }
-    rule.commit(RuleStep::BeginPass).await?;
+    rule.commit(if is_requested { RuleStep::BeginPass } else { RuleStep::BeginScheduledPass }).await?;
     // That may have consumed the request of a new policy. The next worker repeats a pass that has not read the catalog.
     rule.ensure_current()
 }

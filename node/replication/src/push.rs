@@ -1,11 +1,15 @@
 //! Rules with `to`, which push local images to a remote.
 //!
-//! Such a rule has no record. The leader remembers what it has confirmed at the remote, and a pass queues the rest of
-//! the `selection`. `send` pushes one queued reference.
+//! The leader remembers what it has checked at the remote, and a pass queues the rest of the `selection`. `send` pushes
+//! one queued reference. The `record` says what the rule has pushed before.
 //!
 //! - **Invariant:** nothing is deleted, neither here nor at the remote.
+//! - **Invariant:** without an approval, a tag is overwritten only if it has the image that the rule put there.
+//! - **Invariant:** what the remote has expired is pushed again only on request, because it would displace newer images.
 //! - **Invariant:** a tag is set only after its image, and after the attachments that the remote accepts.
 
+pub(crate) mod approval;
+pub(crate) mod record;
 mod selection;
 mod send;
 mod signatures;
@@ -13,7 +17,7 @@ pub(crate) mod verify;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -29,7 +33,7 @@ use crate::repository::Repo;
 use crate::rule::RuleHandle;
 use selection::{Selection, UnusualTags};
 
-/// How long a confirmation lasts. After that, an image that was deleted at the remote is pushed again.
+/// How long a confirmation lasts. After that, the remote is checked again.
 const CONFIRMATION_LIFE: Duration = Duration::from_secs(24 * 3600);
 
 /// What the leader keeps in memory for a rule that pushes.
@@ -41,10 +45,10 @@ pub(crate) struct Pusher {
     whole: Mutex<HashSet<WorkItem>>,
     /// As of the last pass. Finding these takes a scan of the repository.
     unusual_tags: Mutex<HashMap<RepoName, Arc<UnusualTags>>>,
-    /// The start of the last requested pass. Until that is complete, every tag is overwritten.
-    requested_at: AtomicU64,
-    /// The references that were due to be overwritten, but have not been yet.
-    forced: Mutex<HashSet<WorkItem>>,
+    /// The references that the remote has expired, like `confirmed`.
+    expired: Mutex<HashMap<WorkItem, (Digest, Instant)>>,
+    /// The references that are pushed even if the remote has expired them.
+    requested: Mutex<HashSet<WorkItem>>,
     /// Whether a pass has removed what the rule no longer selects from the queue.
     has_passed: AtomicBool,
 }
@@ -56,8 +60,8 @@ impl Pusher {
             confirmed: Mutex::default(),
             whole: Mutex::default(),
             unusual_tags: Mutex::default(),
-            requested_at: AtomicU64::new(0),
-            forced: Mutex::default(),
+            expired: Mutex::default(),
+            requested: Mutex::default(),
             has_passed: AtomicBool::new(false),
         }
     }
@@ -70,11 +74,12 @@ impl Pusher {
     pub(crate) async fn pass(self: Arc<Self>, is_requested: bool) -> Result<(), CopyError> {
         let rule = &self.rule;
         crate::pass::begin(rule, is_requested).await?;
-        self.confirmed.lock().retain(|_, (_, at)| !is_requested && at.elapsed() < CONFIRMATION_LIFE);
-        self.whole.lock().clear();
-        if is_requested {
-            self.requested_at.store(rule.row()?.pass_started_at, Ordering::Relaxed);
+        for checked in [&self.confirmed, &self.expired] {
+            checked.lock().retain(|_, (_, at)| !is_requested && at.elapsed() < CONFIRMATION_LIFE);
         }
+        self.whole.lock().clear();
+        // A new policy requests a pass too, but that is the first of a new pusher.
+        let is_run = is_requested && self.has_passed();
         let reader = rule.clone();
         let names = blocking(move || {
             let view = reader.cx.metadata.local();
@@ -84,14 +89,14 @@ impl Pusher {
             Ok::<BTreeSet<RepoName>, StateError>(names.collect())
         });
         for name in names.await? {
-            self.update_queue(&name).await?;
+            self.update_queue(&name, is_run).await?;
         }
         rule.commit(RuleStep::EndCatalog).await?;
         self.has_passed.store(true, Ordering::Relaxed);
         Ok(())
     }
 
-    async fn update_queue(self: &Arc<Self>, name: &RepoName) -> Result<(), CopyError> {
+    async fn update_queue(self: &Arc<Self>, name: &RepoName, is_run: bool) -> Result<(), CopyError> {
         let (rule, this, repo) = (&self.rule, self.clone(), name.clone());
         let (add, retry, remove, is_selected) = blocking(move || {
             let view = this.rule.cx.metadata.local();
@@ -101,14 +106,14 @@ impl Pusher {
                 false => this.unusual_tags.lock().insert(repo.clone(), Arc::new(unusual_tags)),
             };
             let queued = BTreeSet::from_iter(view.queued_in(this.rule.id, &repo, usize::MAX)?);
-            let items = selected
-                .iter()
-                .filter(|(one, _)| !queued.contains(one))
-                .map(|(one, digest)| (WorkItem::of(&repo, one.clone()), digest));
-            let add: Vec<_> = items
-                .filter(|(item, digest)| !this.is_confirmed(item, digest))
-                .map(|(item, _)| item)
-                .collect();
+            let (mut add, row) = (Vec::new(), this.rule.row()?);
+            for (reference, digest) in &selected {
+                let item = WorkItem::of(&repo, reference.clone());
+                this.requested.lock().extend(is_run.then(|| item.clone()));
+                let is_done = this.is_checked(&item, digest)
+                    && record::is_current(&view, &row, &repo, reference, digest)?;
+                add.extend((!is_done && !queued.contains(reference)).then_some(item));
+            }
             // A failed tag that has moved since does not wait for its next attempt.
             let mut retry = Vec::new();
             for reference in queued.iter().filter(|one| selected.contains_key(one)) {
@@ -122,12 +127,12 @@ impl Pusher {
                 retry.extend(has_moved.then_some(item));
             }
             let remove: Vec<_> = queued.into_iter().filter(|one| !selected.contains_key(one)).collect();
-            Ok::<_, StateError>((add, retry, remove, !selected.is_empty()))
+            Ok::<_, CopyError>((add, retry, remove, !selected.is_empty()))
         })
         .await?;
         for reference in remove {
             let item = WorkItem::of(name, reference.clone());
-            self.forced.lock().remove(&item);
+            self.requested.lock().remove(&item);
             let revision = rule.cx.metadata.local().queued(rule.id, &item)?.map(|row| row.revision);
             self.settle(name, reference, Outcome::default(), revision).await?;
         }
@@ -143,12 +148,9 @@ impl Pusher {
         .await
     }
 
-    /// Returns whether the first pass or a requested one is incomplete.
-    fn is_overwriting(&self) -> Result<bool, CopyError> {
-        let row = self.rule.row()?;
-        Ok(row.is_pass_requested
-            || row.caught_up_at == 0
-            || self.requested_at.load(Ordering::Relaxed) > row.caught_up_at)
+    fn is_checked(&self, item: &WorkItem, digest: &Digest) -> bool {
+        self.is_confirmed(item, digest)
+            || self.expired.lock().get(item).is_some_and(|(expired, _)| expired == digest)
     }
 
     fn is_confirmed(&self, item: &WorkItem, digest: &Digest) -> bool {
@@ -166,7 +168,7 @@ impl Pusher {
         })
     }
 
-    /// Counts what was pushed, and removes the queue row with the revision `completes`.
+    /// Counts and records what was pushed, and removes the queue row with the revision `completes`.
     async fn settle(
         &self,
         repo: &RepoName,
@@ -178,14 +180,20 @@ impl Pusher {
             self.rule.cx.metadata.local().local_state(&self.rule.record()?, repo, &reference)?;
         // If the tag has moved since, the step is rejected, and the item starts over.
         expected.target = outcome.digest.or(expected.target);
+        let action = match outcome {
+            _ if !record::is_kept(&self.rule.cx.metadata.local())? => CopyAction::Keep,
+            Outcome { is_expired: true, .. } => CopyAction::Delete,
+            Outcome { is_pushed: false, digest: Some(_), bytes: 0, .. } => CopyAction::Tag,
+            _ => CopyAction::Keep,
+        };
         let settlement = Settlement {
             repo: repo.clone(),
             reference,
             policy: self.rule.revision,
             expected,
             purged_at: 0,
-            source: outcome.digest.filter(|_| outcome.is_pushed),
-            action: CopyAction::Keep,
+            source: outcome.digest.filter(|_| outcome.is_pushed || action != CopyAction::Keep),
+            action,
             order: None,
             completes,
             bytes: outcome.bytes,
@@ -197,10 +205,12 @@ impl Pusher {
 /// What was done about a reference.
 #[derive(Clone, Copy, Default)]
 struct Outcome {
-    /// The digest that the remote now has for it.
+    /// The digest that the remote now has for it, or had until it expired.
     digest: Option<Digest>,
     /// Whether the remote lacked it before.
     is_pushed: bool,
+    /// Whether the remote has deleted it.
+    is_expired: bool,
     /// The number of blob bytes that were uploaded.
     bytes: u64,
 }

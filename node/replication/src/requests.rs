@@ -10,6 +10,7 @@ use trow_api_admin::types::replication::{RUN_NAMES_MAX, RunResponse};
 use trow_api_admin::types::secondary::Losses;
 use trow_api_admin::types::target::Target;
 use trow_api_policy::replication::ReplicationPolicy;
+use trow_raft_consensus::blocking;
 use trow_raft_state::replication::Lane;
 use trow_raft_types::replication::{QueueCause, RuleStep, WorkItem};
 use trow_raft_types::{Command, Outcome, Rejection};
@@ -18,6 +19,7 @@ use crate::Replication;
 use crate::error::{CopyError, RequestError};
 use crate::ownership::Owners;
 use crate::pass::WAITING_MAX;
+use crate::push::approval;
 use crate::repository::Repo;
 use crate::rule::RuleHandle;
 use crate::secondary::{SharedState, compare};
@@ -89,7 +91,7 @@ impl Replication {
         Ok(compare::losses(&rule, shared).await?.0)
     }
 
-    /// Releases a held rule, or lets the source override the local image.
+    /// Releases a held rule, or lets it overwrite an image that was changed at its destination.
     ///
     /// # Errors
     /// Fails if the rule is not held, does not cover the image, or would discard more than the request accepts.
@@ -101,6 +103,13 @@ impl Replication {
     ) -> Result<(), RequestError> {
         let (name, image) = (&request.rule, request.image.as_deref());
         let rule = self.unfinished_rule(name).await?;
+        let is_held = rule.row().is_ok_and(|row| self.0.metadata.local().is_held(&row).unwrap_or(false));
+        if let Some(image) = request.image.clone().filter(|_| rule.rule.is_push) {
+            let reader = rule.clone();
+            let items = vec![blocking(move || approval::item(&reader, &image)).await?];
+            let step = RuleStep::Queue { items, cause: QueueCause::Approval };
+            return self.commit(actor, rule.command(step)).await.map(drop);
+        }
         let step = match image.map(|image| work_item(&rule, image, false)).transpose()? {
             Some(WorkItem { reference: None, .. }) => {
                 return Err(RequestError::Invalid("name an image, as REPO:TAG or REPO@DIGEST".to_owned()));
@@ -115,12 +124,10 @@ impl Replication {
                 }
                 RuleStep::Queue { items: vec![item], cause: QueueCause::Approval }
             }
-            None if rule.row().is_ok_and(|row| self.0.metadata.local().is_held(&row).unwrap_or(false)) => {
-                match rule.is_secondary() {
-                    true => compare::approval(&rule, shared, request.discard.as_deref()).await?,
-                    false => RuleStep::Approve,
-                }
-            }
+            None if is_held => match rule.is_secondary() {
+                true => compare::approval(&rule, shared, request.discard.as_deref()).await?,
+                false => RuleStep::Approve,
+            },
             None => return Err(RequestError::Conflict(format!("the rule {name} is not held"))),
         };
         self.commit(actor, rule.command(step)).await.map(drop)

@@ -44,6 +44,9 @@ pub fn status(view: &View, only: Option<&str>, failures_max: usize) -> Result<Re
         warnings.extend(gained.map(|transfer| format!("with the current policy, {transfer}")));
         if phase != Phase::Finished && failures_max > 0 {
             warnings.extend(row.undeleted.iter().chain(&row.notes).cloned());
+            if rule.is_push {
+                warnings.extend(crate::push::record::expired_warning(view, &rule.name, &row, failures_max)?);
+            }
         }
         // A secondary's pass also waits for its deletions.
         let is_completing =

@@ -26,7 +26,7 @@ pub fn pull_name(repo: &RepoName) -> RepoName {
 
 /// Returns whether the caller may see the scan results of a stored repository.
 pub fn may_read(permissions: &Permissions, repo: &RepoName) -> bool {
-    permissions.may_pull_private(&pull_name(repo))
+    permissions.may_inspect(&pull_name(repo))
 }
 
 /// Splits `REPO`, `REPO:TAG` or `REPO@DIGEST`.

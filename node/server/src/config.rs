@@ -41,6 +41,8 @@ pub struct Sources {
     pub env: BTreeMap<String, String>,
     /// The file named by `--config`.
     pub file: Option<PathBuf>,
+    /// Whether the node belongs to `trow dev`, which is open by default and keeps to loopback.
+    pub is_dev: bool,
 }
 
 impl Sources {
@@ -53,7 +55,7 @@ impl Sources {
             .filter_map(text)
             .filter(|(name, _)| name.starts_with("TROW_") || Proxies::is_variable(name))
             .collect();
-        Sources { flags, env, file }
+        Sources { flags, env, file, is_dev: false }
     }
 }
 
@@ -123,13 +125,29 @@ impl Config {
     /// # Errors
     /// Returns every invalid value.
     pub fn load(sources: Sources) -> Result<Config, ConfigErrors> {
+        let is_dev = sources.is_dev;
         let mut reader = reader(sources)?;
         let mut config = Config::read(&mut reader);
+        if is_dev {
+            config.open_for_development(&mut reader);
+        }
         check::all(&config, &mut reader);
         config.warnings = lint::warnings(&config, &reader);
         match reader.finish() {
             problems if problems.is_empty() => Ok(config),
             problems => Err(ConfigErrors(problems)),
+        }
+    }
+
+    /// Lets anyone push, unless the settings have users or restrict anonymous clients.
+    fn open_for_development(&mut self, reader: &mut Reader) {
+        let is_open = !self.auth.has_users() && self.auth.anonymous_pull;
+        self.auth.anonymous_push = reader.or("auth.anonymous_push", is_open);
+        if !self.server.listen.ip().is_loopback() {
+            reader.problem(
+                "server.listen",
+                "a node of `trow dev` listens only on loopback: use `trow serve` instead",
+            );
         }
     }
 }

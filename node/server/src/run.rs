@@ -62,6 +62,7 @@ use trow_raft_types::Planted;
 
 use crate::config::{Config, Sources};
 use data_dir::DataDir;
+pub use end::StaysOut;
 use end::{ExitReason, Signals};
 use grace_period::Deadlines;
 use ready::Startup;
@@ -71,10 +72,10 @@ use stop::Running;
 /// that point looks like a crash, and the next start would discard the index.
 const WAIT_AFTER_FAILURE: Duration = Duration::from_secs(10);
 
-/// Runs a node until SIGTERM or SIGINT. `config` must have been read from `sources`.
+/// Runs a node until SIGTERM or SIGINT, or until it has left its cluster. `config` must have been read from `sources`.
 ///
 /// # Errors
-/// Fails if the node cannot start, or is removed from its cluster while running.
+/// Fails if the node cannot start, with [`StaysOut`] if that is because it was removed.
 pub fn run(config: Config, sources: &Sources) -> anyhow::Result<()> {
     let planted = Planted::from_env()?;
     ports::raise_file_limit();
@@ -92,7 +93,7 @@ pub fn run(config: Config, sources: &Sources) -> anyhow::Result<()> {
         runtime.shutdown_timeout(if ended.is_ok() { Duration::from_secs(1) } else { WAIT_AFTER_FAILURE });
         drop(locked);
         match ended? {
-            ExitReason::Stopped => return Ok(()),
+            ExitReason::Stopped | ExitReason::Emptied | ExitReason::Left => return Ok(()),
             ExitReason::Removed => end::prepare_rejoin(&config)?,
             ExitReason::KeysChanged => end::discard_keys(&config)?,
             ExitReason::Replaced(_) => {}
@@ -122,6 +123,7 @@ async fn run_once(
     let tls = settings::tls(config, &closing)?;
     let health = health::serve(config, disk.identity.id(), ports.ops, &mut tasks);
     let mut api = settings::api(config, &health.problems, &closing)?;
+    api.auth.service_names = kubernetes.map(Kubernetes::service_names).unwrap_or_default();
     api.auth.scan_worker = kubernetes.filter(|_| config.scan.enabled).and_then(Kubernetes::scan_worker);
 
     // The cluster: the blob store, the peers and the replicated metadata.
@@ -132,6 +134,7 @@ async fn run_once(
     let cluster = cluster::open(config, &disk, me, &api.auth, trail, &health, planted).await?;
     let registries = upstreams::open(config, sources, &closing, &mut tasks);
     registries.credential_history().add_recorded(&cluster.metadata.local(), cluster.metadata.id())?;
+    private_upstreams::define_for(&cluster.rules, registries.clone(), cluster.metadata.clone());
     api.prefixes = registries.prefixes();
     let namespaces = namespace_labels::source(kubernetes, &cluster);
     let (content, upkeep) =
@@ -223,6 +226,7 @@ async fn run_once(
     tasks.spawn(content.trust_roots.clone().run());
     tasks.spawn(content.replication.clone().run(Site::new(applier.clone()), closing.clone()));
     tasks.spawn(applier.follow_chart(kubernetes.cloned().map(DeclarationObjects)));
+    tasks.spawn(trow_kubernetes::MirrorSecretWriter(kubernetes.cloned()).run(cluster.metadata.clone()));
     kubernetes::watch_workloads(&content, &cluster.metadata, &mut tasks);
     tasks.spawn(leader_jobs::run(
         cluster.metadata.clone(),
@@ -239,23 +243,43 @@ async fn run_once(
     let other_keys = kubernetes::keys_changed(config, kubernetes, &cluster.metadata)?;
     let quorum = health.readiness.quorum().clone();
     let confirmed = || quorum.was_ever_confirmed() && metadata.fork().is_none();
-    let ended = tokio::select! {
+    let mut is_drain_resumed = false;
+    let mut ended = tokio::select! {
         biased;
         ended = end::wait(&mut signals, membership, &mut listeners, &peers, confirmed, other_keys) => ended,
+        () = leave::until_emptied(&metadata, confirmed, &mut is_drain_resumed) => Ok(ExitReason::Emptied),
         overlooked = other_clusters::watch(&cluster, config.cluster.join_recovered) => Err(overlooked),
     };
     if let Ok(ExitReason::Replaced(replacement)) = &ended {
         replaced_cluster::begin(replacement, data_dir, &peers, &metadata).await?;
     }
     let mut shutdown_timeout = config.server.shutdown_timeout;
+    if let Ok(ExitReason::Emptied) = ended {
+        health.readiness.stop();
+        closing.cancel();
+        ended = Ok(leave::finish_drain(&cluster, &mut listeners, &content, &mut signals, drain).await);
+    }
+    // A start after the drain began, as in a scale-up, is one that tells the node to rejoin.
+    if matches!(ended, Ok(ExitReason::Left)) && is_drain_resumed && config.cluster.rejoin {
+        ended = Ok(ExitReason::Removed);
+    }
+    if let Ok(ExitReason::Left) = ended {
+        tracing::info!("this node has left the cluster");
+        // Kubernetes restarts a container whatever its exit code, and this node would then rejoin.
+        if config.cluster.rejoin {
+            health.readiness.stop();
+            closing.cancel();
+            tracing::info!("waiting to be stopped, this node rejoins the cluster at its next start");
+            signals.next().await;
+        }
+    }
     if let (Ok(ExitReason::Stopped), Some(kubernetes)) = (&ended, kubernetes) {
         let deadlines = Deadlines::after(Instant::now(), kubernetes.grace_period);
         keep_quorum::wait(kubernetes, &cluster, &mut signals, deadlines.wait).await;
         if is_scaled_down(kubernetes).await {
             // Clients move to the other nodes, which also receive this node's blobs.
             closing.cancel();
-            leave::leave(kubernetes, &cluster, &mut listeners, &content.blobs, &mut signals, deadlines.wait)
-                .await;
+            leave::leave(kubernetes, &cluster, &mut listeners, &content, &mut signals, deadlines.wait).await;
         }
         shutdown_timeout = deadlines.limit(shutdown_timeout, Instant::now());
     }

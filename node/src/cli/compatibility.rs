@@ -4,7 +4,7 @@ use clap::{Arg, CommandFactory as _, Parser as _};
 
 use super::Cli;
 
-const COMMANDS: &str = include_str!("../../tests/fixtures/2e691615/commands.txt");
+const COMMANDS: &str = include_str!("../../tests/fixtures/5c595833/commands.txt");
 
 /// Every accepted spelling of a flag, in the notation of the fixture.
 fn spellings(flag: &Arg) -> Vec<String> {
@@ -17,7 +17,7 @@ fn spellings(flag: &Arg) -> Vec<String> {
 }
 
 #[test]
-fn commands_and_flags_of_2e691615_keep_their_names_defaults_and_variables() {
+fn commands_and_flags_of_5c595833_keep_their_names_defaults_and_variables() {
     let mut root = Cli::command();
     root.build();
     let mut checked = 0;
@@ -30,9 +30,7 @@ fn commands_and_flags_of_2e691615_keep_their_names_defaults_and_variables() {
         assert!(command.get_positionals().count() >= positionals.len(), "`{path}` has lost an argument");
         let accepted: Vec<String> = command.get_arguments().flat_map(spellings).collect();
         for flag in flags {
-            // Where a saved login can replace the default server, that default is applied after parsing.
-            let spellings = [flag.to_owned(), flag.replace("--server=http://127.0.0.1:5000$", "--server=$")];
-            assert!(spellings.iter().any(|it| accepted.contains(it)), "`{path}` has no {flag}: {accepted:?}");
+            assert!(accepted.iter().any(|it| it == flag), "`{path}` has no {flag}: {accepted:?}");
             checked += 1;
         }
     }

@@ -13,14 +13,15 @@ mod write;
 
 use std::path::{Path, PathBuf};
 
-use base64::Engine as _;
 use clap::{Args, ValueEnum};
+use futures::StreamExt as _;
 use serde::Serialize;
+use trow_api_oci::auth::mirror;
 use trow_api_spec::Host;
 use trow_cli::client::block_on;
 use trow_cli::failure::Failure;
 use trow_cli::output::{Output, note, print, print_json, print_line};
-use trow_kubernetes::{DaemonSetName, OwnDaemonSet};
+use trow_kubernetes::{DaemonSetName, MIRROR_SECRET, OwnDaemonSet};
 use trow_tls::{pem, trusted_certificates};
 
 use arguments::{Mirror, Upstream};
@@ -186,7 +187,18 @@ impl NodeConfig {
                     if !containerd_config.as_ref().is_some_and(ContainerdConfig::exists) {
                         to_do.iter().for_each(|what| note(what));
                     }
-                    Follow { dir, files, containerd_config, daemonset }.run().await
+                    let follow = Follow { dir, files, containerd_config, daemonset };
+                    let name =
+                        std::env::var(MIRROR_SECRET).ok().filter(|_| self.runtime == Runtime::Containerd);
+                    let secrets = name
+                        .zip(follow.daemonset.as_ref())
+                        .map(|(name, own)| own.secrets(name.rsplit('/').next().unwrap_or_default()));
+                    let with_secret = move |secret: Option<String>| {
+                        let authorization =
+                            secret.map(|secret| config_file::authorization(mirror::USER, &secret));
+                        containerd::files(&Settings { authorization, ..settings.clone() })
+                    };
+                    follow.run(secrets.map(|secrets| secrets.map(with_secret).boxed())).await
                 })
             }
             None => {
@@ -239,8 +251,7 @@ impl NodeConfig {
                 let password = std::fs::read_to_string(file).map_err(|error| {
                     Failure::Usage(format!("--password-file {}: {error}", file.display()))
                 })?;
-                let pair = format!("{user}:{}", password.trim_start_matches('\u{feff}').trim());
-                Some(format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(pair)))
+                Some(config_file::authorization(user, password.trim_start_matches('\u{feff}').trim()))
             }
             _ => None,
         };

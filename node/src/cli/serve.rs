@@ -6,21 +6,22 @@ use clap::Args;
 use trow_cli::failure::Failure;
 use trow_cli::output::print_line;
 use trow_server::config::{Config, FlagValue, Sources};
+use trow_server::run::StaysOut;
 
 const MANUAL: &str = "\
 Configuration: flags override environment variables, which override the configuration file. For example, the \
 variable for auth.htpasswd is TROW_AUTH_HTPASSWD. docs/trow.toml lists every setting with its default.
 
-Authentication: on a loopback address, anyone can pull and push. Any other address requires either auth.htpasswd or \
-auth.anonymous_push = true. Create the file with `htpasswd -cB users.htpasswd NAME`. It is reloaded when it \
-changes. By default, deletion and administration require the token in admin.token in the cluster directory, as a \
-bearer token or as the password of user admin.
+Authentication: without a login, clients can pull only public upstream images. Log in as admin, with the token in \
+admin.token in the cluster directory as the password. To add users, create a file with `htpasswd -cB users.htpasswd \
+NAME`, and set auth.htpasswd. It is reloaded when it changes. auth.anonymous_push = true lets anyone push and pull. \
+By default, deletion and administration require the admin token.
 
 Signals: on SIGTERM or SIGINT, the node transfers leadership, finishes open requests and exits within \
-server.shutdown_timeout (30 s by default). SIGHUP is ignored, because changed files are reloaded automatically.
+server.shutdown_timeout (10 min by default). SIGHUP is ignored, because changed files are reloaded automatically.
 
-Exit codes: 0 stopped by a signal; 1 the node failed, was removed, was left out of a recovery, or is too old for \
-its cluster; 2 invalid configuration.";
+Exit codes: 0 stopped by a signal, or left the cluster; 1 the node failed, was left out of a recovery, or is too \
+old for its cluster; 2 invalid configuration, or the node was removed earlier and --rejoin is not given.";
 
 /// `trow serve`.
 #[derive(Debug, Args)]
@@ -42,6 +43,9 @@ pub struct Serve {
     /// Exit when the parent process exits
     #[arg(long, hide = true)]
     stop_with_parent: bool,
+    /// Use the defaults of `trow dev`
+    #[arg(long, hide = true)]
+    dev: bool,
     /// Accept the login link of `trow dev --demo`, whose hash is in this file
     #[arg(long, value_name = "FILE", hide = true)]
     demo_login: Option<PathBuf>,
@@ -122,6 +126,9 @@ pub struct ServeFlags {
     /// Move this node to the recovered cluster with this ID [cluster.join_recovered]
     #[arg(long, value_name = "CLUSTER")]
     pub join_recovered: Option<String>,
+    /// If this node was drained or removed, join the cluster again with a new ID [cluster.rejoin]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    pub rejoin: Option<String>,
 }
 
 impl ServeFlags {
@@ -148,6 +155,7 @@ impl ServeFlags {
             one("cluster.bootstrap_expect", "--bootstrap-expect", &self.bootstrap_expect),
             one("cluster.bootstrap_with_blobs", "--bootstrap-with-blobs", &self.bootstrap_with_blobs),
             one("cluster.join_recovered", "--join-recovered", &self.join_recovered),
+            one("cluster.rejoin", "--rejoin", &self.rejoin),
         ]
     }
 
@@ -171,7 +179,7 @@ impl Serve {
                 values: vec!["true".to_owned()],
             });
         }
-        let sources = Sources::with_process_env(flags, self.config);
+        let sources = Sources { is_dev: self.dev, ..Sources::with_process_env(flags, self.config) };
         let mut config =
             Config::load(sources.clone()).map_err(|problems| Failure::Usage(problems.to_string()))?;
         if let Some(file) = self.demo_login {
@@ -185,7 +193,10 @@ impl Serve {
         if self.stop_with_parent {
             stop_with_parent()?;
         }
-        trow_server::run::run(config, &sources).map_err(|error| Failure::Failed(format!("{error:#}")))
+        trow_server::run::run(config, &sources).map_err(|error| match error.is::<StaysOut>() {
+            true => Failure::Usage(error.to_string()),
+            false => Failure::Failed(format!("{error:#}")),
+        })
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use trow_api_admin::types::target::Target;
-use trow_api_oci::auth::robot::DisabledSecret;
+use trow_api_oci::auth::robot::{DisabledSecret, PrunedSecret};
 use trow_api_oci::auth::scoped_robot::ScopedRobot;
 use trow_api_oci::auth::sso_user::SsoUser;
 use trow_api_oci::cooldown::{self, Approval};
@@ -51,6 +51,9 @@ pub fn list(view: &View, after: u64) -> Result<Vec<Omitted>, StateError> {
                             accounts before you give them new secrets";
                 let mut names = BTreeSet::new();
                 DisabledSecret::scan(view, |_, secret| {
+                    names.extend((secret.revision > after).then_some(secret.value.robot))
+                })?;
+                PrunedSecret::scan(view, |_, secret| {
                     names.extend((secret.revision > after).then_some(secret.value.robot))
                 })?;
                 add("disabled_secrets", text, Vec::from_iter(names));

@@ -198,7 +198,7 @@ impl Drop for Dev {
 }
 
 /// A node that was started with its printed command; killed when dropped.
-pub struct Restarted(Child);
+pub struct Restarted(pub Child);
 
 impl Drop for Restarted {
     fn drop(&mut self) {

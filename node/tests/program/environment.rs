@@ -47,7 +47,7 @@ fn plain_http_needs_no_system_cas() {
 #[test]
 fn the_configuration_check_passes_with_a_warning_for_a_probable_mistake() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, "audit.keep = \"6m\"").unwrap();
+    std::fs::write(&file, "gc.interval = \"6M\"").unwrap();
     let check = trow(&["serve", "--check", "--config", file.path().to_str().unwrap()]).expect(0);
-    assert!(check.err.contains("audit.keep") && check.err.contains("means minutes"), "{}", check.err);
+    assert!(check.err.contains("gc.interval") && check.err.contains("means months"), "{}", check.err);
 }

@@ -170,12 +170,13 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts it below `dir`, with further flags.
+    /// Starts it below `dir`, with further flags. Without users, anyone can push.
     pub fn serve(dir: &Path, flags: &[&str]) -> Node {
         let data_dir = dir.join("data").to_str().unwrap().to_owned();
         let log = dir.join("log");
         let child = command()
             .args(["--log-format", "json", "serve", "--data-dir", &data_dir, "--listen", "127.0.0.1:0"])
+            .arg("--dev")
             .args(["--peer-listen", "127.0.0.1:0", "--ops-listen", "127.0.0.1:0"])
             .args(flags)
             .stdin(Stdio::null())

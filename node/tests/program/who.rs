@@ -51,26 +51,11 @@ fn with_users(dir: &Path, more: &str) -> (Node, PathBuf) {
 }
 
 #[test]
-fn beyond_loopback_takes_users_or_a_word() {
-    let dir = tempfile::tempdir().unwrap();
-    let serve = |more: &[&str]| -> Run {
-        let data = dir.path().join("data");
-        // Of no machine: if it were not refused it could not listen there.
-        let listen = ["serve", "--listen", "192.0.2.1:0", "--data-dir", data.to_str().unwrap()];
-        trow(&[&listen[..], more].concat())
-    };
-    // Not just the check: the program does not start.
-    for more in [&[][..], &["--check"]] {
-        let refused = serve(more).expect(2);
-        assert!(refused.err.contains("auth.anonymous_push"), "{}", refused.err);
-    }
-    assert!(!dir.path().join("data").exists());
-    let users = dir.path().join("users");
-    std::fs::write(&users, format!("{WONDERLAND}\n")).unwrap();
-    for auth in [format!("htpasswd = {users:?}"), "anonymous_push = true".to_owned()] {
-        let file = configuration(dir.path(), &format!("[auth]\n{auth}\n"));
-        serve(&["--check", "--config", &file]).expect(0);
-    }
+fn any_address_needs_no_users_but_a_development_node_keeps_to_loopback() {
+    let check = ["serve", "--check", "--listen", "0.0.0.0:5000"];
+    trow(&check).expect(0);
+    let rejected: Run = trow(&[&check[..], &["--dev"]].concat()).expect(2);
+    assert!(rejected.err.contains("only on loopback"), "{}", rejected.err);
 }
 
 #[test]

@@ -222,6 +222,7 @@ impl Inner {
             | Command::PutCached { .. }
             | Command::TagCached { .. }
             | Command::DropCached { .. }
+            | Command::MakeCachedPrivate { .. }
             | Command::WantCached { .. }
             | Command::ReclaimCached { .. }
             | Command::SetPins { .. }

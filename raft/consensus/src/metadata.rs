@@ -412,6 +412,11 @@ impl Metadata {
         self.0.settings.level_delay
     }
 
+    /// Returns the function that describes the permissions to keep in an upgrade.
+    pub(crate) fn kept_access(&self) -> Option<&settings::GetKeptAccess> {
+        self.0.settings.kept_access.as_ref()
+    }
+
     /// Returns the interval at which cluster time advances.
     pub(crate) fn tick(&self) -> Duration {
         self.0.settings.tick

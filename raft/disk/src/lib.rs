@@ -10,6 +10,7 @@ pub mod checked_file;
 pub mod checksum;
 pub mod database_file;
 pub mod reserve;
+pub mod umask;
 pub mod write_times;
 
 /// Terminates the process after a disk failure, before the operation `what` can be acknowledged.

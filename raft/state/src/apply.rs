@@ -227,13 +227,14 @@ fn dispatch(writer: &mut Writer<'_>, cx: &Context<'_>, command: &Command) -> Eff
         }
         Command::SettleBlobs { blobs } => blobs::settle(writer, cx, blobs),
         Command::SetLost { digests, seen } => blobs::set_lost(writer, cx, digests, *seen),
-        Command::SetLevel { level } => members::set_level(writer, cx, *level),
+        Command::SetLevel { level, kept } => members::set_level(writer, cx, *level, kept.as_ref()),
         Command::SetRf { rf } => members::set_rf(writer, cx, *rf),
         Command::PutCached { repo, manifest, tag } => cached::put(writer, cx, repo, manifest, tag.as_ref()),
         Command::TagCached { repo, digest, tag, seen } => {
             cached::put_tag(writer, cx, repo, digest, (tag, *seen))
         }
         Command::DropCached { repo, digests } => cached::drop_all(writer, cx, repo, digests),
+        Command::MakeCachedPrivate { repo } => cached::make_private(writer, cx, repo),
         Command::WantCached { manifests } => cached::want(writer, cx, manifests),
         Command::ReclaimCached { manifests, before } => cached::reclaim(writer, cx, manifests, *before),
         Command::SetPins { add, remove } => pins::set(writer, cx, add, remove),

@@ -4,11 +4,11 @@
 
 use std::io::Write;
 
-use trow_raft_types::{ClusterId, Digest, PushOrder, RepoName, Tag};
+use trow_raft_types::{ClusterId, Digest, PushOrder, RepoName, Robot, Tag};
 
 use crate::incoming::{ImportError, IncomingRows};
 use crate::key::{self, Table, meta};
-use crate::row::{BlobRow, ManifestRow, Row as _, TagRow};
+use crate::row::{BlobRow, ManifestRow, RecordRow, RobotRow, Row as _, TagRow};
 use crate::{StateError, View, export, successor};
 
 /// Writes the rows of `view` that belong in a backup. Blocks.
@@ -19,7 +19,7 @@ pub fn write(view: &View, to: &mut impl Write) -> Result<(), StateError> {
     export::write(&successor::for_backup(view)?, to, &mut |_| Ok(()))
 }
 
-/// An element of a backup's metadata that is exposed to callers. Items are read in the order of the variants.
+/// An element of a backup's metadata that is exposed to callers. Items up to `Deleted` are read in the order of the variants.
 #[derive(Debug)]
 #[allow(missing_docs, reason = "the fields are the nouns of the variant's sentence")]
 pub enum Item<'r> {
@@ -47,6 +47,10 @@ pub enum Item<'r> {
     Deleted { repo: RepoName, digest: Digest },
     /// A user-written configuration document, such as `policy`. Its current revision is read last.
     Document { name: &'static str, text: &'r [u8] },
+    /// A robot account.
+    Robot { name: String, robot: Box<Robot> },
+    /// A generic record.
+    Record { kind: String, key: String, value: Vec<u8> },
 }
 
 /// An error reading a backup's metadata.
@@ -123,6 +127,18 @@ fn item<'r>(table: Table, key: &[u8], value: &'r [u8]) -> Option<Item<'r>> {
         }
         Table::Policy | Table::Retention | Table::Access | Table::Replication => {
             Item::Document { name: table.name(), text: value }
+        }
+        Table::Robot => {
+            let name = std::str::from_utf8(key).ok()?.to_owned();
+            Item::Robot { name, robot: Box::new(RobotRow::decode(value)?.robot) }
+        }
+        Table::Record => {
+            let (kind, key) = std::str::from_utf8(key).ok()?.split_once('\0')?;
+            Item::Record {
+                kind: kind.to_owned(),
+                key: key.to_owned(),
+                value: RecordRow::decode(value)?.value,
+            }
         }
         _ => return None,
     })

@@ -11,6 +11,7 @@ mod level;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trow_raft_types::command::SAFE_DEFAULTS_LEVEL;
 use trow_raft_types::limits::VOTERS_MAX;
 use trow_raft_types::{Command, Member, MemberState, NodeId, Partition};
 
@@ -22,6 +23,9 @@ pub const CAUGHT_UP_MAX_LAG: u64 = 100;
 
 /// A member counts as up if it has responded within this time.
 pub const LIVENESS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A drain stops waiting for a member's open requests once it has been unreachable for this long.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The leader's view of the cluster, which is the input to [`decide`].
 pub struct Observed<'a> {
@@ -37,6 +41,8 @@ pub struct Observed<'a> {
     pub base: u64,
     /// Draining members that store an away replica of any blob.
     pub away: &'a BTreeSet<NodeId>,
+    /// Draining members that have consented to their removal. See [`crate::drain_release`].
+    pub released: &'a BTreeSet<NodeId>,
     /// The time since the last contact with each member. Absent if this process has never had contact.
     pub since_last_contact: &'a BTreeMap<NodeId, Duration>,
     /// The replication lag of each member, in entries. Absent if unknown.
@@ -117,6 +123,13 @@ impl Observed<'_> {
     fn is_needed(&self, node: NodeId) -> bool {
         let holds = |partition: &Partition| partition.owned_by(node) || partition.sources.contains(&node);
         self.away.contains(&node) || self.partitions.iter().any(holds)
+    }
+
+    /// Returns whether `member` runs and has yet to release itself, which earlier versions never do.
+    fn is_busy(&self, member: &Member) -> bool {
+        member.max_level >= SAFE_DEFAULTS_LEVEL
+            && !self.released.contains(&member.id)
+            && self.since_last_contact.get(&member.id).is_none_or(|silent| *silent < RELEASE_TIMEOUT)
     }
 
     fn live(&self) -> BTreeSet<NodeId> {
@@ -212,7 +225,7 @@ fn retire_or_reactivate(seen: &Observed<'_>) -> Option<Step> {
 /// The feature level that introduced [`Command::EndDrain`].
 const END_DRAIN_LEVEL: u32 = 4;
 
-/// Removes a draining member on which no blob depends. If it is a voter, a majority of the other voters must
+/// Removes a draining member on which no blob or request depends. If it is a voter, a majority of the other voters must
 /// be up.
 ///
 /// The member is demoted first, in a separate entry, for two reasons. The entry that ends the drain may be
@@ -221,7 +234,9 @@ const END_DRAIN_LEVEL: u32 = 4;
 /// removes it.
 fn finish_drain(seen: &Observed<'_>) -> Option<Step> {
     let safe = |id: NodeId| !seen.voters.contains(&id) || seen.has_quorum_without(id);
-    let free = |member: &&Member| member.id != seen.me && safe(member.id) && !seen.is_needed(member.id);
+    let free = |member: &&Member| {
+        member.id != seen.me && safe(member.id) && !seen.is_needed(member.id) && !seen.is_busy(member)
+    };
     let leaver = seen.in_state(MemberState::Draining).find(free)?;
     let votes = seen.voters.contains(&leaver.id) && seen.voters.len() > 1;
     let voters = if votes { seen.without_voter(leaver.id) } else { None };

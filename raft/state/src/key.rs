@@ -38,6 +38,9 @@ pub(super) mod meta {
     pub(crate) const ROLES: &[u8] = b"roles";
     pub(crate) const ROBOTS: &[u8] = b"robots";
     pub(crate) const LOG_OUTS: &[u8] = b"log_outs";
+    pub(crate) const KEPT_ACCESS: &[u8] = b"kept_access";
+    pub(crate) const PUBLIC_IMPORTS_UNTIL: &[u8] = b"public_imports_until";
+    pub(crate) const SAFE_DEFAULTS_SINCE: &[u8] = b"safe_defaults_since";
     /// The completion time of the last successful backup, in Unix milliseconds.
     pub(crate) const BACKED_UP_AT: &[u8] = b"backed_up_at";
     /// Present during a restore: the ID of the node that finishes it, or 0.

@@ -142,6 +142,7 @@ pub(crate) fn secondary(rows: &impl Rows) -> Result<Option<(String, RuleRow)>, S
 /// Returns the lowest ID that has rows in `table` although no rule uses it.
 pub(crate) fn first_orphan(rows: &impl Rows, table: Table) -> Result<Option<u64>, StateError> {
     let ids = |(_, rule): (_, RuleRow)| match table {
+        Table::Seen if rule.is_push() => [rule.record().ids, rule.push_record().ids].concat(),
         Table::Seen | Table::PurgeRecord => rule.record().ids,
         _ => vec![rule.id],
     };

@@ -78,6 +78,8 @@ pub struct ManifestRow {
     pub order: Option<PushOrder>,
     /// The properties that imports have recorded.
     pub marks: Marks,
+    /// The children that were deleted by force, in ascending order. They may have been pushed again since.
+    pub deleted_children: Vec<Digest>,
 }
 
 /// The estimated size in bytes of a cached manifest's tag in the store.
@@ -250,6 +252,7 @@ impl Row for ManifestRow {
             foreign_layers: self.foreign_layers.iter().map(digest_bytes).collect(),
             visibility: self.marks.visibility_code(),
             lacks_children: self.marks.is_sparse,
+            deleted_children: self.deleted_children.iter().map(digest_bytes).collect(),
             order: self.order.map(encode_order),
         }
         .encode_to_vec()
@@ -273,6 +276,7 @@ impl Row for ManifestRow {
             children: digests(row.children)?,
             foreign_layers: digests(row.foreign_layers)?,
             marks: Marks::decode(row.visibility, row.lacks_children),
+            deleted_children: digests(row.deleted_children)?,
             order: row.order.map(decode_order),
         })
     }

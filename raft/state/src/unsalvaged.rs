@@ -143,7 +143,7 @@ fn of_record(name: RecordName) -> Option<Unsalvaged> {
         R::Release | R::ReleaseTag | R::ReleaseKept | R::ReleaseDate | R::Cooldown | R::Withdrawal => {
             Unsalvaged::ReleaseAges
         }
-        R::DisabledSecret => Unsalvaged::DisabledSecrets,
+        R::DisabledSecret | R::PrunedSecret => Unsalvaged::DisabledSecrets,
         R::FinishedRule => Unsalvaged::ReplicationProgress,
         R::Owner => Unsalvaged::Sources,
         R::CooldownApproval => Unsalvaged::Approvals,
@@ -155,7 +155,7 @@ fn of_record(name: RecordName) -> Option<Unsalvaged> {
         | R::LoginsEnded
         // A cluster derives these again.
         | R::CacheInUse | R::CacheMovedTag | R::ReleaseFormat | R::ReleaseWorkloads | R::ScanPulled | R::WorkloadImage
-        | R::WorkloadList
+        | R::WorkloadList | R::MirrorSecret
         // These only describe the old cluster's status.
         | R::ApplyLease | R::DeclarationStatus | R::ReplacedPolicies | R::ScanWorker | R::Secondary | R::SsoStatus => return None,
     })

@@ -7,6 +7,7 @@
 mod access;
 mod browse;
 mod cached;
+mod indexes;
 mod migration;
 mod origin;
 mod page;

@@ -22,7 +22,7 @@ use crate::robot::Robot;
 
 /// The highest feature level that this version supports. Levels 5, 9, 11 and 17 to 22 add no commands. Level 5
 /// introduced policies that match namespace labels.
-pub const LEVEL: u32 = 24;
+pub const LEVEL: u32 = 25;
 
 /// The feature level that introduced garbage collection, undo and retention.
 pub const RECLAIM_LEVEL: u32 = 6;
@@ -88,6 +88,20 @@ pub const DISMISS_LEVEL: u32 = 23;
 /// The feature level that introduced `mode: secondary` and `to` in the replication policy, and the permission
 /// `replicate`.
 pub const SECONDARY_LEVEL: u32 = 24;
+
+/// The feature level from which pushed images are private by default. From it, applying a deletion also checks the
+/// indexes that need the manifest, and the access policy that retention planned with.
+pub const SAFE_DEFAULTS_LEVEL: u32 = 25;
+
+/// What clients could do before [`SAFE_DEFAULTS_LEVEL`]. That depended on the leader's settings, and the entry that
+/// raises the level stores it, so that no pull fails in between.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeptAccess {
+    /// The access policy for a cluster that has none.
+    pub policy: Bytes,
+    /// Whether imported images of unknown visibility required no login.
+    pub has_public_imports: bool,
+}
 
 /// Returns the highest feature level that this process supports.
 ///
@@ -230,7 +244,7 @@ pub enum Command {
         condition: Option<TagCondition>,
         sparse: bool,
     },
-    /// Removes a manifest and the tags that point to it.
+    /// Removes a manifest and the tags that point to it. Rejected while an index in the repository needs it.
     DeleteManifest { repo: RepoName, digest: Digest },
     /// Removes a tag.
     DeleteTag { repo: RepoName, tag: Tag, condition: Option<TagCondition> },
@@ -257,7 +271,7 @@ pub enum Command {
     /// later evidence has been pushed again and is not marked.
     SetLost { digests: Vec<Digest>, seen: u64 },
     /// Raises the cluster's feature level.
-    SetLevel { level: u32 },
+    SetLevel { level: u32, kept: Option<KeptAccess> },
     /// Changes the replication factor.
     SetRf { rf: u32 },
     /// Caches a manifest from an upstream registry. Its blobs and children need not be present.
@@ -269,6 +283,8 @@ pub enum Command {
     TagCached { repo: RepoName, digest: Digest, tag: Tag, seen: u64 },
     /// Removes cached upstream manifests and the tags that point to them.
     DropCached { repo: RepoName, digests: Vec<Digest> },
+    /// Removes the marks that let anonymous clients pull the repository's cached manifests.
+    MakeCachedPrivate { repo: RepoName },
     /// Records that cached manifests were requested, which restarts their expiry period.
     WantCached { manifests: Vec<(RepoName, Digest)> },
     /// Evicts cached manifests that have not been requested since cluster time `before`, in milliseconds. Each
@@ -314,7 +330,7 @@ pub enum Command {
     /// Starts and ends the notice period of tags and manifests that are due for deletion by retention.
     SetDue { add: Vec<(RepoName, Reference)>, remove: Vec<(RepoName, Reference)> },
     /// Deletes tags, then untagged manifests, whose notice period has ended. Keeps any that is running, or was
-    /// pushed or pulled after log index `planned`. Rejected if the retention policy changed after that index.
+    /// pushed or pulled after log index `planned`. Rejected if the retention or access policy changed after that index.
     DeleteDue { references: Vec<(RepoName, Reference)>, planned: u64 },
     /// Pauses garbage collection of blobs for [`BACKUP_HOLD`](crate::limits::BACKUP_HOLD). With `renew`, it is
     /// rejected unless the backup's hold is still active. A new hold with a `destination` is rejected while another

@@ -1,11 +1,11 @@
-//! Properties that an import records with a manifest.
+//! Properties that an import or the pull-through cache records with a manifest.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// What an import knows about a manifest beyond its content. Requires feature level 13 unless it is the default.
+/// What is known about a manifest beyond its content. Requires feature level 13 unless it is the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Marks {
     /// Who can pull the manifest under its upstream name. `None` if that is unknown.

@@ -50,6 +50,11 @@ impl SourceOrder {
         SourceOrder { id: ClusterId(batch), position: 0 }
     }
 
+    /// Returns whether this is a later position than `other` in the same source.
+    pub fn is_after(self, other: SourceOrder) -> bool {
+        self.id == other.id && self.position > other.position
+    }
+
     /// Returns whether the position is known.
     pub fn is_known(&self) -> bool {
         self.position > 0

@@ -75,11 +75,12 @@ pub enum CopyAction {
     Keep,
     /// Stores the manifest, unless it exists.
     Store(Box<NewManifest>),
-    /// Points the tag to the source's digest.
+    /// Points the tag to the source's digest. For a rule that pushes, records that the remote has the reference.
     Tag,
     /// No change, although the tag differs and was changed on both sides.
     Conflict,
     /// Deletes the tag, or the manifest unless it has a tag. Only a secondary does this, and it can be undone.
+    /// For a rule that pushes, records that the remote has deleted the reference.
     Delete,
 }
 
@@ -125,8 +126,10 @@ pub enum RuleStep {
     Fail { item: WorkItem, reason: String, retry_at: u64 },
     /// Makes the leader start a pass, and retry the failed items.
     RequestPass,
-    /// Starts a pass.
+    /// Starts the requested pass.
     BeginPass,
+    /// Starts a pass that retries no failed items. A request that has arrived in the meantime is kept.
+    BeginScheduledPass,
     /// Records that all repositories of the pass are queued.
     EndCatalog,
     /// Records why the rule makes no progress. An empty text clears it.

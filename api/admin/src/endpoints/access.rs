@@ -123,3 +123,13 @@ pub struct DisableRobot {
     pub name: String,
 }
 endpoint!(DisableRobot: POST "robots/{name}/disable", Access::Manager, Empty => Json<RobotDeletion>);
+
+/// Returns proofs that this node knows the admin token. The CLI checks them before it sends a token that it has found
+/// in a default location.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetNodeProofs {
+    /// A random text of at most 64 bytes.
+    pub nonce: String,
+}
+endpoint!(GetNodeProofs: GET "access/proofs", Access::Public, Empty => Json<crate::types::access::NodeProofs>);

@@ -103,6 +103,9 @@ pub struct FinishRestore {
     /// Keep the objects that `GET restore` lists, in place of the backup's with the same names.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keep_existing: bool,
+    /// The body starts with this many bytes of a newer backup's metadata, whose revocations are applied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub newest_size: Option<u64>,
 }
 endpoint!(FinishRestore: PUT "restore/{id}", Access::ADMIN, Binary => Json<RestoreStatus>);
 

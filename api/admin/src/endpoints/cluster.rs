@@ -44,11 +44,17 @@ pub struct DrainMember {
 }
 endpoint!(DrainMember: POST "members/{node}/drain", Access::ADMIN, Empty => Json<MemberChange>);
 
-/// Removes a member without moving its replicas first.
+/// Removes a member.
+///
+/// A running member is drained, and leaves once its replicas have moved. Any other is removed immediately. If it has the
+/// last replica of a blob, a 409 response lists the images that would be lost.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RemoveMember {
     /// The name or ID of the member.
     pub node: String,
+    /// Remove the member immediately, even if images are lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 endpoint!(RemoveMember: DELETE "members/{node}", Access::ADMIN, Empty => Json<MemberChange>);
 

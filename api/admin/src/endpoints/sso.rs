@@ -28,12 +28,16 @@ pub struct GetSsoUser {
 }
 endpoint!(GetSsoUser: GET "sso/user", Access::AUDIT, Empty => Json<SsoUserDetails>);
 
-/// Blocks a user, ends their sessions and deletes their personal access tokens.
+/// Blocks a user, ends their sessions and deletes their personal access tokens. It also disables the secrets that they
+/// received for robot accounts that can do more than pull.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BlockSsoUser {
     /// The user's name, with or without the provider's prefix.
     pub user: String,
+    /// Only list the robot accounts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
 }
 endpoint!(BlockSsoUser: POST "sso/user/block", Access::ADMIN, Empty => Json<SsoUserChange>);
 

@@ -63,7 +63,7 @@ endpoint!(GetScrub: GET "scrub", Access::VIEW, Empty => Json<ScrubStatus>);
 pub struct StartScrub {}
 endpoint!(StartScrub: POST "scrub", Access::ADMIN, Empty => Json<ScrubStatus>);
 
-/// Lists lost blobs and all affected images.
+/// Lists lost blobs, the manifests that indexes have lost, and all affected images.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct ListLostBlobs {}
 endpoint!(ListLostBlobs: GET "lost", Access::VIEW, Empty => Json<LostBlobList>);

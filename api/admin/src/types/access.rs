@@ -79,12 +79,22 @@ pub enum IdentityKind {
     Token,
 }
 
+/// The response to `GET access/proofs`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct NodeProofs {
+    /// A keyed hash of the nonce for each admin token, and for each host name and address of the cluster.
+    pub proofs: Vec<String>,
+}
+
 /// The response to a revocation.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RevocationResponse {
     /// Warnings that name any members that have not confirmed the change.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// The members that have not confirmed a revocation, and use the previous permissions until they have caught up.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unconfirmed: Vec<String>,
     /// The log index of the change.
     pub log_id: u64,
 }
@@ -98,6 +108,9 @@ pub struct RobotDeletion {
     /// Warnings that name any members that have not confirmed the change.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// The members that have not confirmed a revocation, and use the previous permissions until they have caught up.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unconfirmed: Vec<String>,
     /// The log index of the change.
     pub log_id: u64,
 }
@@ -211,6 +224,9 @@ pub struct RobotSecretResponse {
     pub secret: String,
     /// Warnings about the account or the change.
     pub warnings: Vec<String>,
+    /// The members that have not confirmed a revocation, and use the previous permissions until they have caught up.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unconfirmed: Vec<String>,
     /// The log index of the change.
     pub log_id: u64,
 }

@@ -43,6 +43,9 @@ pub struct ApplyResponse {
     pub changes: Vec<ObjectChange>,
     /// Warnings about the changes, and about whatever is declared but has no effect.
     pub warnings: Vec<String>,
+    /// The members that have not confirmed a revocation, and use the previous permissions until they have caught up.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unconfirmed: Vec<String>,
 }
 
 /// A change to a declared object.

@@ -1,5 +1,7 @@
 //! Backups and restores.
 
+use std::collections::BTreeSet;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trow_raft_types::{BackupId, ClusterId, Digest};
@@ -17,6 +19,9 @@ pub struct BeginBackupResponse {
     /// The number of lost blobs.
     #[serde(default)]
     pub lost_blobs: u64,
+    /// The names of the indexes that have lost a manifest.
+    #[serde(default)]
+    pub incomplete_images: BTreeSet<String>,
     /// The destination that the hold locks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub destination: Option<String>,
@@ -65,7 +70,7 @@ pub struct ClusterHistory {
 /// The response to `GET restore`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ExistingConfiguration {
-    /// The cluster's own policies and accounts. An image policy that an `ImagePolicy` object manages is omitted.
+    /// The cluster's own policies and accounts. Declared ones are omitted, because a restore keeps them.
     pub items: Vec<ConfigurationItem>,
 }
 

@@ -9,7 +9,7 @@ use crate::text::pluralize;
 /// The upstream images in use that a new Kubernetes node could not pull during an outage.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CacheCheck {
-    /// Whether the list of workloads is current, and every blob of their upstream images was found on a reachable node.
+    /// Whether the list of workloads is current, and the Kubernetes nodes could pull all of their upstream images.
     pub complete: bool,
     /// The state of the list of workloads. Unless it is `fresh`, no image was checked.
     pub running: InUseTracking,
@@ -19,11 +19,11 @@ pub struct CacheCheck {
     pub checked: u64,
     /// The number of further images that `cache.check_ignore` excludes.
     pub ignored: u64,
-    /// The number of checked images that Trow serves only after a login. It is unknown whether the Kubernetes nodes log in.
+    /// The number of checked images that Trow serves only after a login.
     pub need_login: u64,
     /// Whether some Trow nodes did not respond. They may have blobs that are reported as missing.
     pub has_unreachable_nodes: bool,
-    /// The images that are missing or incomplete, sorted by name.
+    /// The images that could not be pulled, sorted by name.
     pub images: Vec<IncompleteImage>,
 }
 
@@ -54,6 +54,8 @@ pub enum CacheProblem {
     Purged,
     /// The upstream settings or a minimum release age deny pulls.
     Denied,
+    /// The image is cached, but the Kubernetes nodes lack permission to pull it.
+    Unauthorized,
     /// The image has none of the platforms.
     NoPlatform,
     /// A problem that a later version reports.
@@ -70,11 +72,6 @@ impl CacheCheck {
         match (self.images.len(), &self.unknown) {
             (0, Some(why)) => format!("it is unknown whether the images in use are cached: {why}"),
             (0, None) if self.checked == 0 => format!("no workload uses an upstream image{ignored}"),
-            (0, None) if self.need_login > 0 => format!(
-                "complete: {} of {images} in use are cached{ignored}, but {} can be pulled during an outage only if \
-                 the Kubernetes nodes log in to Trow",
-                self.checked, self.need_login
-            ),
             (0, None) => format!(
                 "complete: {} of {images} in use can be pulled during an outage{ignored}",
                 self.checked

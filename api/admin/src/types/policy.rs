@@ -67,6 +67,9 @@ pub struct SetPolicyResponse {
     pub converted: bool,
     /// Warnings about the policy.
     pub warnings: Vec<String>,
+    /// The members that have not confirmed a revocation, and use the previous permissions until they have caught up.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unconfirmed: Vec<String>,
     /// The log index of the change, which equals the revision.
     pub log_id: u64,
 }

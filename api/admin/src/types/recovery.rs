@@ -73,7 +73,29 @@ pub struct LostBlobList {
     pub images: BTreeSet<String>,
     /// The lost blobs.
     pub blobs: Vec<LostBlob>,
+    /// The manifests that were deleted although an index lists them.
+    #[serde(default)]
+    pub manifests: Vec<LostManifest>,
 }
+
+/// A platform or other manifest that an index lists, and that its repository no longer has.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct LostManifest {
+    /// The repository.
+    pub repo: RepoName,
+    /// The manifest's digest.
+    pub digest: Digest,
+    /// The size in bytes, according to the index.
+    pub size: u64,
+    /// The media type, according to the index.
+    pub media_type: Option<String>,
+    /// The names of the index.
+    pub images: BTreeSet<String>,
+}
+
+/// How to repair an index that has lost a manifest.
+pub const LOST_MANIFESTS_ADVICE: &str = "restore the manifest with `trow undelete REPO@DIGEST` or `trow lost repair \
+    BACKUP`, push it again, or delete the index by its digest";
 
 /// A blob with no replica on any member.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -91,14 +113,15 @@ pub struct LostBlob {
     pub images: BTreeSet<String>,
 }
 
-/// Returns what an operator must repeat after a restore or a recovery that lacks the changes `since` a time.
-pub fn steps_to_repeat(since: &str) -> Vec<String> {
+/// Returns what an operator must repeat after a restore or a recovery that lacks the changes `since` a time, and the
+/// revocations since `revoked_until`.
+pub fn steps_to_repeat(since: &str, revoked_until: &str) -> Vec<String> {
     vec![
         format!(
-            "Repeat every revocation since {since}. Revoked tokens, blocked users, deleted robot accounts, rotated \
-             secrets, revoked approvals and deleted trust roots work again."
+            "Repeat every revocation since {revoked_until}. Revoked tokens, blocked users, deleted robot accounts, \
+             rotated secrets, revoked approvals and deleted trust roots work again."
         ),
-        "Repeat the changes to policies and accounts since then.".to_owned(),
+        format!("Repeat the changes to policies and accounts since {since}."),
         "Repeat the pushes, deletions and purges since then. Newer images are missing, and deleted ones are back."
             .to_owned(),
     ]

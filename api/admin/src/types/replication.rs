@@ -70,7 +70,8 @@ pub struct RuleStatus {
     pub conflicts: u64,
     /// The failures that are retried next.
     pub failures: Vec<RuleFailure>,
-    /// Warnings about repositories that belong to an earlier rule, and about what a secondary has not copied or deleted.
+    /// Warnings about repositories that belong to an earlier rule, about tags that the remote has deleted since they
+    /// were pushed, and about what a secondary has not copied or deleted.
     #[serde(default)]
     pub warnings: Vec<String>,
 }

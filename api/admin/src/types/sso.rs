@@ -71,6 +71,9 @@ pub struct SsoUserDetails {
 pub struct SsoUserChange {
     /// The user's full name.
     pub name: String,
+    /// The robot accounts whose secret a block has disabled, because this user received it.
+    #[serde(default)]
+    pub disabled_robots: Vec<String>,
     /// The robot accounts with a valid secret that this user received. These secrets keep working.
     pub robots: Vec<String>,
     /// The robot accounts that this user created, if it is unknown who received a valid secret.
@@ -78,6 +81,9 @@ pub struct SsoUserChange {
     pub robots_with_unknown_recipient: Vec<String>,
     /// Warnings that name any members that have not confirmed the change.
     pub warnings: Vec<String>,
+    /// The members that have not confirmed a revocation, and use the previous permissions until they have caught up.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unconfirmed: Vec<String>,
     /// The log index of the change, or of the earlier one if nothing changed.
     pub log_id: u64,
 }
@@ -89,6 +95,9 @@ pub struct ExpiredUsers {
     pub users: Vec<String>,
     /// Warnings that name any members that have not confirmed the change.
     pub warnings: Vec<String>,
+    /// The members that have not confirmed a revocation, and use the previous permissions until they have caught up.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unconfirmed: Vec<String>,
     /// The log index of the last change, or 0 if there was none.
     pub log_id: u64,
 }

@@ -362,4 +362,7 @@ pub struct MemberChange {
     pub node_id: NodeId,
     /// The log index of the change.
     pub log_id: u64,
+    /// Whether the member itself sent this response. It stops serving before its drain ends.
+    #[serde(default)]
+    pub is_this_node: bool,
 }

@@ -326,7 +326,7 @@ async fn set_policy(registry: &Registry, document: &'static str) -> u64 {
 #[tokio::test]
 async fn a_signature_that_was_seen_stays_known_until_the_policy_changes() {
     let (registry, verifier) = started().await;
-    let level = Command::SetLevel { level: command::LEVEL };
+    let level = Command::SetLevel { level: command::LEVEL, kept: None };
     assert_eq!(registry.metadata.propose("test", level).await.unwrap().outcome, Outcome::Done);
     let at = Repository::Upstream(name());
     registry.upstreams.put(name(), upstream(false, true));
@@ -405,7 +405,7 @@ async fn a_rule_lets_in_what_its_key_signed() {
 #[tokio::test]
 async fn a_dry_run_is_decided_alike_and_writes_nothing() {
     let (registry, _) = started().await;
-    let level = Command::SetLevel { level: command::LEVEL };
+    let level = Command::SetLevel { level: command::LEVEL, kept: None };
     assert_eq!(registry.metadata.propose("test", level).await.unwrap().outcome, Outcome::Done);
     let webhook = Webhook::start(&registry).await;
     let (mut repo, manifest) = (upstream(false, true), cosign!("child.ecdsa-p256.manifest.json"));

@@ -65,6 +65,10 @@ impl AdminToken {
         std::mem::replace(&mut *self.0.write(), new.clone()) != new
     }
 
+    pub(super) fn hashes(&self) -> Vec<AdminHash> {
+        self.0.read().clone()
+    }
+
     /// Returns whether `test` holds for any token.
     pub(super) fn any(&self, test: impl Fn(&AdminHash) -> bool) -> bool {
         self.0.read().iter().any(test)

@@ -3,8 +3,6 @@
 //! Permissions are checked on every request. A token grants nothing beyond its scopes, except for the
 //! permissions of anonymous callers.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use axum::response::Response;
 use http::header::WWW_AUTHENTICATE;
 use http::request::Parts;
@@ -17,22 +15,17 @@ use super::challenge::{AUTH_REQUIRED, BASIC, TokenError, bearer, unauthorized};
 use super::client::Client;
 use super::credential_kind::CredentialKind;
 use super::credentials::Credentials;
-use super::expiry;
 use super::login::{Auth, AuthState};
 use super::scope::{Resource, Scope};
 use super::sender::{AuthMethod, Sender};
 use super::token_endpoint::admit_login;
+use super::{expiry, realm};
 use crate::audit::{RequestEvent, RequestKind};
 use crate::http::headers;
-
-/// The path of the token endpoint.
-const TOKEN_PATH: &str = "/v2/token";
 
 /// Authorizes `/v2` requests and issues authentication challenges.
 pub(crate) struct Authenticator {
     pub(crate) auth: Auth,
-    /// Whether the warning about an untrusted proxy has been logged.
-    warned: AtomicBool,
 }
 
 /// The permission that a request requires.
@@ -63,6 +56,8 @@ pub(crate) struct AccessRequest {
     pub(crate) permission: RequiredPermission,
     scope: RequiredScope,
     auth_state: AuthState,
+    /// Whether the credentials are those of a host, in place of which containerd can send a Pod's.
+    has_host_login: bool,
 }
 
 impl RequiredPermission {
@@ -122,9 +117,24 @@ impl RequiredPermission {
 }
 
 impl AccessRequest {
-    /// Returns whether anyone other than the holder of the admin token can log in.
-    pub(crate) fn has_users(&self) -> bool {
-        self.auth_state.has_users
+    /// Returns the log index up to which imported images of unknown visibility require no login.
+    pub(crate) fn public_imports_until(&self) -> u64 {
+        self.auth_state.public_imports_until
+    }
+
+    /// Returns whether the registry has no accounts and lets anyone push, so that an import needs no login either.
+    pub(crate) fn is_open(&self) -> bool {
+        !self.auth_state.has_logins
+    }
+
+    /// Returns whether the version check gets a challenge for basic authentication. After one, Docker sends no request
+    /// without credentials, and without one it sends none with them.
+    fn prefers_basic_login(&self) -> bool {
+        !self.auth_state.has_earlier_defaults && !self.anonymous().may_pull_pushed()
+    }
+
+    fn anonymous(&self) -> Permissions {
+        self.auth_state.rules.permissions(Caller::Anonymous)
     }
 
     /// Returns whether a logged-in sender has requested a token to push to this repository, and may not do that.
@@ -145,10 +155,9 @@ impl AccessRequest {
 
     /// Returns whether a request outside its token's scopes may proceed with anonymous permissions.
     fn allows_anonymous_fallback(&self, sender: &Sender, anonymous: &Permissions) -> bool {
-        // With an access policy, the anonymous catalog may be shorter than the caller's, who would not notice.
-        let is_other_list = self.scope == RequiredScope::For(Resource::Catalog)
-            && self.auth_state.rules.revision().is_some()
-            && sender.permissions.is_authenticated();
+        // The anonymous catalog may be shorter than the caller's, who would not notice.
+        let is_other_list =
+            self.scope == RequiredScope::For(Resource::Catalog) && sender.permissions.is_authenticated();
         self.permission.verb() == Verb::Pull && self.permission.is_met_by(anonymous) && !is_other_list
     }
 
@@ -162,7 +171,7 @@ impl AccessRequest {
 
 impl Authenticator {
     pub(crate) fn new(auth: Auth) -> Authenticator {
-        Authenticator { auth, warned: AtomicBool::new(false) }
+        Authenticator { auth }
     }
 
     /// Builds an [`AccessRequest`] that requires the permission `need` and the token scope `scope`.
@@ -177,6 +186,7 @@ impl Authenticator {
             permission: need,
             scope,
             auth_state: self.auth.state()?,
+            has_host_login: head.headers.contains_key(headers::HOST_LOGIN),
         })
     }
 
@@ -197,7 +207,7 @@ impl Authenticator {
             let has_tokens = self.realm(request).is_some();
             match sender.method {
                 // Docker never sends credentials if an unauthenticated version check returns 200.
-                AuthMethod::None if has_tokens => {
+                AuthMethod::None if has_tokens || request.prefers_basic_login() => {
                     return Err(self.with_challenge(request, None, unauthorized(AUTH_REQUIRED)));
                 }
                 AuthMethod::None => {}
@@ -218,7 +228,7 @@ impl Authenticator {
             return Err(self.deny(request, &sender));
         }
         if !request.is_covered_by(&sender) {
-            let anonymous = request.auth_state.rules.permissions(Caller::Anonymous);
+            let anonymous = request.anonymous();
             if !request.allows_anonymous_fallback(&sender, &anonymous) {
                 let why =
                     "insufficient token scope: request a token with the scope in the WWW-Authenticate header";
@@ -277,8 +287,8 @@ impl Authenticator {
         })
     }
 
-    /// Applies `auth.catalog_challenge`. oras and regctl send credentials only after a 401, so they would otherwise
-    /// list only the public repositories to a user who is logged in.
+    /// Challenges a request for the catalog if that would be empty, or with `auth.catalog_challenge`. oras and regctl send
+    /// credentials only after a 401, so they would otherwise list only the public repositories to a user who is logged in.
     ///
     /// # Errors
     /// 401 with a challenge if the request has neither credentials nor a token.
@@ -288,7 +298,7 @@ impl Authenticator {
         sender: &Sender,
     ) -> Result<(), Error> {
         let is_enabled = self.auth.parts().settings.catalog_challenge && request.auth_state.has_logins;
-        if is_enabled && sender.method == AuthMethod::None {
+        if sender.method == AuthMethod::None && (is_enabled || !sender.permissions.may_pull_pushed()) {
             let why = "authentication required to list repositories: log in, or request an anonymous token";
             return Err(self.with_challenge(request, None, unauthorized(why)));
         }
@@ -302,18 +312,25 @@ impl Authenticator {
         if sender.method != AuthMethod::None {
             self.record_denial(request, sender, &why);
         }
+        // containerd sends a Pod's pull secret only after a challenge.
+        if sender.method == AuthMethod::Password
+            && (request.has_host_login || sender.caller == Caller::Mirror)
+        {
+            return self.with_challenge(request, None, unauthorized(why));
+        }
         if *sender.permissions.caller() != Caller::Anonymous {
             return Error::new(Problem::Denied, why);
         }
-        let how = match (request.permission.verb(), request.auth_state.rules.revision()) {
-            (Verb::Delete, None) => {
+        let (settings, rules) = (&self.auth.parts().settings, &request.auth_state.rules);
+        let is_default = rules.is_default();
+        let how = match request.permission.verb() {
+            Verb::Delete if is_default => {
                 "admin token required: send it as a bearer token, or as the password of user admin"
             }
-            _ if request.auth_state.has_logins => AUTH_REQUIRED,
-            _ => {
-                "admin token required because no users are configured: send it as a bearer token, or as the \
-                 password of user admin"
+            _ if is_default && settings.users.is_none() => {
+                "authentication required: log in as admin with the admin token as the password, or with a robot account"
             }
+            _ => AUTH_REQUIRED,
         };
         self.with_challenge(request, sender.method.error(), unauthorized(how))
     }
@@ -359,22 +376,15 @@ impl Authenticator {
         if !request.auth_state.has_logins || !self.auth.tokens_supported() {
             return None;
         }
-        let settings = &self.auth.parts().settings;
-        if !settings.extra_realms.is_empty() {
-            // `realm` may lead to another site, whose tokens are invalid here.
-            let mut realms = settings.extra_realms.iter().chain(&settings.realm);
-            let own = realms.find(|realm| request.client.has_requested_host_of(realm)).cloned();
-            if let Some(realm) = own.or_else(|| request.client.url(TOKEN_PATH)) {
-                return Some(realm);
-            }
-        }
-        if let Some(realm) = &settings.realm {
-            return Some(realm.clone());
-        }
-        if request.client.is_proxied() && !self.warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!(from = ?request.client.from, "proxy is untrusted or omits X-Forwarded-Proto, falling back to basic authentication; set server.trusted_proxies or auth.realm");
-        }
-        request.client.url(TOKEN_PATH)
+        realm::choose(&self.auth.parts().settings, &request.client, request.auth_state.has_earlier_defaults)
+    }
+
+    /// Returns whether whatever the client sends in response to a challenge crosses the network unencrypted.
+    pub(crate) fn is_unencrypted(&self, request: &AccessRequest) -> bool {
+        let realm = realm::configured(&self.auth.parts().settings, &request.client);
+        let is_behind_tls =
+            |realm: &String| realm.starts_with("https:") && request.client.has_requested_host_of(realm);
+        request.client.is_plain_http() && !realm.is_some_and(is_behind_tls)
     }
 
     /// Adds this client's challenge to a 401 error. Other errors are returned unchanged.

@@ -125,6 +125,22 @@ impl Client {
         self.scheme == Some("https")
     }
 
+    /// Returns whether the client is known to use plain HTTP as far as this node or a trusted proxy can see.
+    pub(super) fn is_plain_http(&self) -> bool {
+        self.scheme == Some("http")
+    }
+
+    /// Returns whether the requested host is an IP address, `localhost` or the name of a Kubernetes Service. Any other
+    /// name may belong to a load balancer that terminates TLS unnoticed. `services` are the short names of this one's.
+    pub(super) fn has_direct_host(&self, services: &[String]) -> bool {
+        let Some(Ok(requested)) = self.host().map(http::uri::Authority::from_str) else { return false };
+        let host = requested.host().trim_end_matches('.').to_ascii_lowercase();
+        parse_address(&host).is_some()
+            || host == "localhost"
+            || [".svc", ".svc.cluster.local"].iter().any(|suffix| host.ends_with(suffix))
+            || services.contains(&host)
+    }
+
     /// Returns the URL of `path` on this registry, as seen by this client.
     pub(crate) fn url(&self, path: &str) -> Option<String> {
         Some(format!("{}://{}{path}", self.scheme?, self.host.as_ref()?.to_str().ok()?))

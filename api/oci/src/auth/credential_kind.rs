@@ -23,6 +23,8 @@ pub(super) enum CredentialKind<'c> {
     Admin(AdminHash),
     /// A robot account's name without its prefix, and its secret.
     RobotSecret { name: &'c str, secret: &'c str },
+    /// The secret of the chart's mirror, under any name.
+    MirrorSecret(&'c str),
     /// A token from `trow login` or the console.
     LoginToken { token: &'c str, user: Option<&'c str> },
     /// A personal access token, under any name.
@@ -77,6 +79,7 @@ impl<'c> CredentialKind<'c> {
         let is_long = text.len() > PASSWORD_MAX;
         match user.strip_prefix(ROBOT_PREFIX) {
             Some(name) if text.starts_with(SECRET_PREFIX) => Self::RobotSecret { name, secret: text },
+            _ if super::mirror::is_secret(text) => Self::MirrorSecret(text),
             _ if is_long && text.starts_with(LOGIN_PREFIX) => {
                 Self::LoginToken { token: text, user: Some(user) }
             }

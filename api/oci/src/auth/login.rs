@@ -18,7 +18,7 @@ use trow_api_policy::access::{
 };
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
-use trow_raft_state::{AccessVersions, StateError};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::{Origin, clock};
 
 use super::admin_token::AdminToken;
@@ -65,11 +65,13 @@ pub(super) struct AuthState {
     pub(super) rules: Arc<AccessRules>,
     /// `None` until this node belongs to a cluster.
     pub(super) signer: Option<Signer>,
-    /// Whether an htpasswd file, a robot account or an access policy has been set up. If not, Trow behaves as if it
-    /// had no authentication, apart from the admin token.
+    /// Whether a login can make a difference. If not, Trow behaves as if it had no authentication, apart from the admin
+    /// token.
     pub(super) has_logins: bool,
-    /// Whether there are users, robot accounts or OIDC providers. Unlike `has_logins`, a policy alone does not count.
-    pub(super) has_users: bool,
+    /// Whether the feature level has no safe defaults yet.
+    pub(super) has_earlier_defaults: bool,
+    /// The log index up to which imported images of unknown visibility require no login.
+    pub(super) public_imports_until: u64,
 }
 
 /// The result of a successful authentication.
@@ -128,25 +130,8 @@ impl Auth {
     /// # Errors
     /// Fails if the metadata store cannot be read.
     pub fn accounts(&self) -> Result<Accounts, StateError> {
-        let (parts, now) = (self.parts(), clock::now());
-        let robots = parts.metadata.local().robots()?.into_iter();
-        let (valid, inactive): (Vec<_>, Vec<_>) =
-            robots.partition(|(_, row)| row.robot.secrets_at(now).next().is_some());
-        let mut scoped = Vec::new();
-        ScopedRobot::scan(&parts.metadata.local(), |key, account| {
-            scoped.extend(
-                account.value.secrets_at(now).next().and_then(|secret| account.value.caller(key, secret)),
-            );
-        })?;
-        Ok(Accounts {
-            scoped,
-            users: parts.settings.users.as_ref().map(|users| users.names()).unwrap_or_default(),
-            inactive_groups: inactive.into_iter().flat_map(|(_, row)| row.robot.groups).collect(),
-            robots: valid
-                .into_iter()
-                .map(|(name, row)| (format!("{ROBOT_PREFIX}{name}"), row.robot.groups))
-                .collect(),
-        })
+        let users = self.parts().settings.users.as_ref().map(|users| users.names()).unwrap_or_default();
+        Ok(Accounts { users, ..robot_accounts(&self.parts().metadata.local())? })
     }
 
     /// Authenticates an admin API request, and returns the caller's permissions if they include `right`. Adds
@@ -285,15 +270,17 @@ impl Auth {
     }
 
     pub(super) fn state(&self) -> Result<AuthState, StateError> {
-        let (rules, AccessVersions { document, robots, log_outs, token_seed, .. }) =
-            self.parts().rules.with_versions()?;
-        let has_logins = self.parts().settings.users.is_some() || document > 0 || robots > 0;
-        let has_users = self.parts().settings.users.is_some() || robots > 0 || !rules.issuers().is_empty();
+        let (rules, versions) = self.parts().rules.with_versions()?;
+        let has_accounts = self.parts().settings.has_accounts(versions, rules.issuers());
         Ok(AuthState {
+            signer: self.0.1.signer(versions.log_outs, versions.token_seed, clock::now_seconds),
+            has_logins: has_accounts || !rules.is_default() || !rules.limits().push,
+            has_earlier_defaults: versions.has_earlier_defaults,
+            public_imports_until: match versions.has_earlier_defaults && !has_accounts {
+                true => u64::MAX,
+                false => versions.public_imports_until,
+            },
             rules,
-            signer: self.0.1.signer(log_outs, token_seed, clock::now_seconds),
-            has_logins,
-            has_users,
         })
     }
 
@@ -392,4 +379,30 @@ pub(super) fn invalid_credentials() -> Error {
 fn is_robot_login(user: &str, password: &[u8]) -> bool {
     user.strip_prefix(ROBOT_PREFIX).is_some_and(|name| is_valid_name(name) || is_scoped_name(name))
         && password.starts_with(robot::SECRET_PREFIX.as_bytes())
+}
+
+/// Returns the robot accounts, without any users.
+///
+/// # Errors
+/// Fails if the metadata store cannot be read.
+pub fn robot_accounts(view: &View) -> Result<Accounts, StateError> {
+    let now = clock::now();
+    let robots = view.robots()?.into_iter();
+    let (valid, inactive): (Vec<_>, Vec<_>) =
+        robots.partition(|(_, row)| row.robot.secrets_at(now).next().is_some());
+    let mut scoped = Vec::new();
+    ScopedRobot::scan(view, |key, account| {
+        scoped.extend(
+            account.value.secrets_at(now).next().and_then(|secret| account.value.caller(key, secret)),
+        );
+    })?;
+    Ok(Accounts {
+        scoped,
+        users: Default::default(),
+        inactive_groups: inactive.into_iter().flat_map(|(_, row)| row.robot.groups).collect(),
+        robots: valid
+            .into_iter()
+            .map(|(name, row)| (format!("{ROBOT_PREFIX}{name}"), row.robot.groups))
+            .collect(),
+    })
 }

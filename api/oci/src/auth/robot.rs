@@ -25,6 +25,25 @@ impl Record for DisabledSecret {
         RecordKind { name: RecordName::DisabledSecret, class: RecordClass::BackedUp, limit: u64::MAX };
 }
 
+/// The secret of a pruned account, which returns only with a confirmation. The key is its hash in hexadecimal.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PrunedSecret {
+    /// The account that had the secret, without the prefix.
+    pub robot: String,
+    /// The time of the pruning, in milliseconds since the Unix epoch.
+    pub at: u64,
+    /// The fields of later versions.
+    #[serde(flatten)]
+    pub unknown: UnknownFields,
+}
+
+impl Record for PrunedSecret {
+    // A revocation must not fail because of a limit, and only administrators add these.
+    const KIND: RecordKind =
+        RecordKind { name: RecordName::PrunedSecret, class: RecordClass::BackedUp, limit: u64::MAX };
+}
+
 /// Generates a secret, and returns it with its hash.
 pub fn new_secret() -> (String, [u8; 32]) {
     let secret = format_secret(rand::random());

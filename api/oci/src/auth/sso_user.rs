@@ -184,6 +184,13 @@ impl SsoUser {
         self.fingerprint = rand::random();
     }
 
+    /// Stops all of the user's credentials until the next login.
+    pub fn expire(&mut self) {
+        self.end_logins();
+        self.valid_until = 0;
+        self.session_until = 0;
+    }
+
     /// Returns the user's state at `now`.
     pub fn state(&self, rules: &AccessRules, now: u64) -> UserState {
         match self {

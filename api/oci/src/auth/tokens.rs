@@ -57,6 +57,8 @@ pub(super) enum Holder {
         #[serde(rename = "mark")]
         fingerprint: Fingerprint,
     },
+    /// The chart's mirror, with the fingerprint of the secret that it presented.
+    Mirror { fingerprint: Fingerprint },
     /// The subject of an OIDC token, with the fingerprint of the OIDC provider.
     Issued {
         name: String,

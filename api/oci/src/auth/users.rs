@@ -146,7 +146,7 @@ impl Users {
     }
 
     /// Returns the usernames.
-    pub(super) fn names(&self) -> BTreeSet<String> {
+    pub fn names(&self) -> BTreeSet<String> {
         self.0.lock().file.names().cloned().collect()
     }
 

@@ -16,6 +16,7 @@ use super::client::Client;
 use super::credential_kind::CredentialKind;
 use super::fingerprint::Fingerprint;
 use super::login::{Auth, AuthState, Expiry, Login, invalid_credentials};
+use super::mirror::MirrorSecret;
 use super::scoped_robot::ScopedRobot;
 use super::sso_verify::log_in_again;
 use super::tokens::{Holder, Signer, Token};
@@ -47,6 +48,7 @@ impl Auth {
                 self.check_scoped_robot(name, secret)
             }
             CredentialKind::RobotSecret { name, secret } => self.check_robot(name, secret),
+            CredentialKind::MirrorSecret(secret) => self.check_mirror(secret),
             CredentialKind::LoginToken { token, user } => {
                 self.check_username(auth_state, user, self.check_login_token(auth_state, token)?)
             }
@@ -115,6 +117,15 @@ impl Auth {
             holder: Some(holder),
             expiry: Expiry::Never,
         })
+    }
+
+    /// An unknown secret counts as anonymous. Nobody chose to log the hosts in, so that must not fail a pull that works
+    /// without it, for example at another site.
+    fn check_mirror(&self, secret: &str) -> Result<Login, Error> {
+        Ok(MirrorSecret::verify(&self.parts().metadata.local(), secret)?.map_or(ANONYMOUS, |hash| {
+            let holder = Holder::Mirror { fingerprint: Fingerprint::from_hash(&hash) };
+            Login { caller: Caller::Mirror, holder: Some(holder), expiry: Expiry::Never }
+        }))
     }
 
     fn check_scoped_robot(&self, name: &str, secret: &str) -> Result<Login, Error> {
@@ -203,6 +214,13 @@ impl Auth {
                         .find(|secret| Fingerprint::from_hash(&secret.hash) == *fingerprint)?;
                     Some(robot_caller(name, &row.robot, shown))
                 })
+            }
+            Holder::Mirror { fingerprint } => {
+                let hashes = MirrorSecret::valid_hashes(&self.parts().metadata.local())?;
+                hashes
+                    .iter()
+                    .any(|hash| Fingerprint::from_hash(hash) == *fingerprint)
+                    .then_some(Caller::Mirror)
             }
             Holder::Issued { name, claims, fingerprint } => {
                 let issued = OidcCaller { name: name.clone(), claims: claims.clone() };

@@ -17,6 +17,8 @@ pub const WANT_DETAILS: HeaderName = HeaderName::from_static("trow-want-details"
 pub const FEATURE_LEVEL: HeaderName = HeaderName::from_static("trow-feature-level");
 /// Confirms that `ns=` is one of this registry's own hostnames.
 pub const OWN_HOST: HeaderName = HeaderName::from_static("trow-own-host");
+/// Set on a response with details if the registry has no accounts, and anyone can push to it.
+pub const OPEN_REGISTRY: HeaderName = HeaderName::from_static("trow-open-registry");
 /// Whether the caller can write a tag: `allowed`, `immutable`, `create-only` or `denied`.
 pub const WRITE_ACCESS: HeaderName = HeaderName::from_static("trow-write-access");
 /// Whether a manifest requires a login. Also set by imports.
@@ -27,6 +29,8 @@ pub const SPARSE: HeaderName = HeaderName::from_static("trow-sparse");
 pub const IGNORE_PULL: HeaderName = HeaderName::from_static("trow-ignore-pull");
 /// Marks a request of a mirror's client that does not fall back to the upstream registry.
 pub const STRICT_MIRROR: HeaderName = HeaderName::from_static("trow-strict-mirror");
+/// Marks a request whose credentials are those of its host, and not of the Pod that pulls.
+pub(crate) const HOST_LOGIN: HeaderName = HeaderName::from_static("trow-host-login");
 /// Marks a request of another cluster's replication rule. It is served only with a quorum, is never relayed, and does
 /// not count as a pull.
 pub const REPLICATION: HeaderName = HeaderName::from_static("trow-replication");

@@ -49,7 +49,8 @@ impl WithImports {
                 tags.extend(page);
                 (next, stale) = (list.next, list.stale);
             }
-            Err(PullError::NotFound | PullError::Offline | PullError::Denied(_)) => {}
+            Err(PullError::NotFound | PullError::Offline | PullError::Denied(_) | PullError::LoginNeeded) => {
+            }
             Err(error) => stale = Some(error.to_string()),
         }
         let (limit, mut tags) = (n.unwrap_or(usize::MAX), Vec::from_iter(tags));

@@ -206,6 +206,7 @@ impl Endpoints {
                     metadata,
                     quotas: &self.quotas,
                     sparse,
+                    deletes: self.delete,
                     memory,
                     repo: &repo,
                     sender,
@@ -215,7 +216,7 @@ impl Endpoints {
             }
             Route::Manifest(repo, reference) if method == Method::DELETE => {
                 self.check_deletes(&repo, Some(&reference)).await?;
-                manifest::delete(metadata, &sender.permissions, (repo, reference), request).await
+                manifest::delete(reader, metadata, &sender.permissions, (repo, reference), request).await
             }
             Route::Blob(repo, digest) if method == Method::DELETE => {
                 self.check_deletes(&repo, None).await?;

@@ -3,7 +3,10 @@
 pub mod append;
 pub(crate) mod cache;
 mod condition;
+mod placeholder;
 pub(crate) mod push;
+
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
@@ -21,6 +24,9 @@ use crate::registry::metadata_reader::{Lookup, MetadataReader};
 use crate::registry::propose::{propose_with_immutable_tags, wait_for_propagation};
 use crate::registry::pulls::PullRecorder;
 use cache::{ManifestCache, ManifestKey};
+
+/// How long a deletion waits for a quorum before it rejects the request.
+const CONFIRM_WAIT: Duration = Duration::from_secs(5);
 
 /// Handles GET and HEAD. Without `pulls`, the request does not count as a pull.
 pub(crate) async fn get(
@@ -66,6 +72,7 @@ fn unknown(repo: &RepoName, reference: &Reference, log_index: u64) -> Error {
 
 /// Handles DELETE of a tag, or of a manifest and the tags that point to it.
 pub(crate) async fn delete(
+    reader: &MetadataReader,
     metadata: &Metadata,
     permissions: &Permissions,
     (repo, reference): (RepoName, Reference),
@@ -77,10 +84,17 @@ pub(crate) async fn delete(
     let command = match reference {
         Reference::Tag(tag) => Command::DeleteTag { repo: repo.clone(), tag, condition },
         Reference::Digest(_) if condition.is_some() => return Err(condition::tag_required()),
-        Reference::Digest(digest) => match condition::unchanged_since(request)? {
-            Some(seen) => Command::DeleteUnchanged { repo: repo.clone(), digest, seen },
-            None => Command::DeleteManifest { repo: repo.clone(), digest },
-        },
+        Reference::Digest(digest) => {
+            let seen = condition::unchanged_since(request)?;
+            let needed = |view: &View| image::needed_message(view, &repo, &digest);
+            if let Some(why) = reader.confirm(CONFIRM_WAIT, needed).await?.value {
+                return Err(Error::new(Problem::InUse, why).detail(named));
+            }
+            match seen {
+                Some(seen) => Command::DeleteUnchanged { repo: repo.clone(), digest, seen },
+                None => Command::DeleteManifest { repo: repo.clone(), digest },
+            }
+        }
     };
     let (fixed, remedy) =
         ((&repo, permissions.undeletable_tags(&repo)), "only an administrator can delete it");
@@ -88,6 +102,9 @@ pub(crate) async fn delete(
         propose_with_immutable_tags(metadata, permissions.caller().name(), command, fixed, remedy).await;
     let index = deleted.map_err(|error| match error.problem() {
         Problem::ManifestUnknown => error.detail(named),
+        Problem::InUse => {
+            Error::new(Problem::InUse, "an index that was just pushed lists this manifest").detail(named)
+        }
         Problem::ConditionFailed if condition.is_none() => {
             Error::new(Problem::ConditionFailed, "a new tag or index references the manifest").detail(named)
         }

@@ -9,15 +9,16 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Reference, RepoName, Visibility};
 
 use super::target::Target;
+use crate::auth::AccessRequest;
 use crate::http::headers;
-use crate::upstreams::Upstreams;
+use crate::imports::{self, WithImports};
 
 /// The inputs that the headers depend on.
 pub(super) struct Details<'a> {
     pub(super) view: View,
-    pub(super) upstreams: &'a dyn Upstreams,
+    pub(super) upstreams: &'a WithImports,
     pub(super) permissions: &'a Permissions,
-    pub(super) has_users: bool,
+    pub(super) access: &'a AccessRequest,
 }
 
 impl Details<'_> {
@@ -31,6 +32,9 @@ impl Details<'_> {
         headers::put(response, headers::FEATURE_LEVEL, &self.view.level()?.to_string());
         if matches!(target, Target::Own(Some(_))) {
             headers::put(response, headers::OWN_HOST, "true");
+        }
+        if self.access.is_open() {
+            headers::put(response, headers::OPEN_REGISTRY, "true");
         }
         let Route::Manifest(repo, reference) = route else { return Ok(()) };
         let (stored_in, upstream, access) = match target {
@@ -50,11 +54,9 @@ impl Details<'_> {
         }
         let visibility = match upstream {
             Some(name) => self.upstream_visibility(&name, stored_in.as_ref(), &digest)?,
-            None => Some(self.visibility_by_policy(repo)),
+            None => self.visibility_by_policy(repo),
         };
-        if let Some(visibility) = visibility {
-            headers::put(response, headers::VISIBILITY, visibility.as_str());
-        }
+        headers::put(response, headers::VISIBILITY, visibility.as_str());
         Ok(())
     }
 
@@ -67,22 +69,20 @@ impl Details<'_> {
         }
     }
 
-    /// Returns `None` for an imported image of unknown visibility that requires no login for lack of users.
     fn upstream_visibility(
         &self,
         name: &UpstreamName,
         imported_in: Option<&RepoName>,
         digest: &Digest,
-    ) -> Result<Option<Visibility>, StateError> {
-        if self.upstreams.requires_auth(name) {
-            return Ok(Some(Visibility::Private));
-        }
-        let by_policy = self.visibility_by_policy(name.as_stored());
-        let Some(repo) = imported_in else { return Ok(Some(by_policy)) };
-        Ok(match imported::visibility(&self.view, repo, digest)? {
-            Some(marked) => Some(marked.max(by_policy)),
-            None => (self.has_users || by_policy != Visibility::Public).then_some(Visibility::Restricted),
-        })
+    ) -> Result<Visibility, StateError> {
+        let own = imports::visibility(
+            &self.view,
+            self.upstreams.cache(),
+            name,
+            (imported_in, digest),
+            self.access.public_imports_until(),
+        )?;
+        Ok(own.max(self.visibility_by_policy(name.as_stored())))
     }
 
     fn visibility_by_policy(&self, repo: &RepoName) -> Visibility {

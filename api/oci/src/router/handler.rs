@@ -25,7 +25,7 @@ use crate::http::large_manifests::LargeManifests;
 use crate::http::memory_budget::MemoryBudget;
 use crate::http::middleware::RouteLabel;
 use crate::http::{headers, task};
-use crate::imports::{Audience, WithImports};
+use crate::imports::WithImports;
 use crate::proxy::{self, UpstreamRequest};
 use crate::registry::endpoints::{self, Endpoints};
 use crate::registry::link_grace::LinkGrace;
@@ -181,6 +181,42 @@ impl Handler {
         let need = required_permission(&parsed, &head.method, self.endpoints.delete);
         let scope = required_scope(&parsed, written, &head.method);
         let access = self.authenticator.access_request(&head, need, scope)?;
+        let may_challenge = !self.would_expose_password(&access, &parsed)?;
+        let response =
+            self.respond(access, parsed, head, body).await.unwrap_or_else(IntoResponse::into_response);
+        if may_challenge || response.status() != StatusCode::UNAUTHORIZED {
+            return Ok(response);
+        }
+        let why = "this image requires a login, and over plain HTTP a mirror does not ask for one: pull it from its \
+                   registry, give the host an account that may pull it, or use HTTPS";
+        Err(Error::new(Problem::Denied, why))
+    }
+
+    /// Returns whether containerd would answer a challenge with the Pod's password for another registry, unencrypted.
+    /// It needs none to fall back to that registry. Without a fallback, the Pod's secret is one for this registry.
+    fn would_expose_password(
+        &self,
+        access: &AccessRequest,
+        parsed: &Result<ParsedRequest, Error>,
+    ) -> Result<bool, Error> {
+        let Ok(ParsedRequest { has_other_namespace: true, target: Target::UpstreamRepository(name), .. }) =
+            parsed
+        else {
+            return Ok(false);
+        };
+        if !self.authenticator.is_unencrypted(access) || self.upstreams.is_offline(name) {
+            return Ok(false);
+        }
+        Ok(!name.imported().map_or(Ok(false), |repo| self.endpoints.metadata.local().repo_exists(&repo))?)
+    }
+
+    async fn respond(
+        self: Arc<Self>,
+        access: AccessRequest,
+        parsed: Result<ParsedRequest, Error>,
+        head: Parts,
+        body: RequestBody,
+    ) -> Result<Response, Error> {
         let streams = body.is_some() && [Method::PUT, Method::PATCH, Method::POST].contains(&head.method);
         let sender = self.authenticator.authorize(&access, &head, streams).await?;
         let request = parsed?;
@@ -263,8 +299,7 @@ impl Handler {
         }
         if reads && head.headers.contains_key(headers::WANT_DETAILS) {
             let (view, permissions) = (self.endpoints.metadata.local(), &sender.permissions);
-            let details =
-                Details { view, upstreams: &self.upstreams, permissions, has_users: access.has_users() };
+            let details = Details { view, upstreams: &self.upstreams, permissions, access };
             if let Err(cause) = details.add(&request.route, &request.target, &mut response) {
                 response = Error::from(cause).into_response();
             }
@@ -309,10 +344,6 @@ impl Handler {
     ) -> Result<Response, Error> {
         let Endpoints { metadata, reader, metrics, pulls, .. } = &self.endpoints;
         let is_trusted = sender.permissions.may_pull_private(name.as_stored());
-        let audience = match is_trusted {
-            true => Audience::Trusted,
-            false => Audience::Anonymous { has_users: access.has_users() },
-        };
         // containerd names the upstream in `ns`, and Docker's mirror URL has a path.
         let is_mirror = request.has_other_namespace || !head.uri.path().starts_with("/v2/");
         let may_bypass = is_mirror && head.headers.get(headers::STRICT_MIRROR).is_none_or(|it| it != "1");
@@ -321,24 +352,12 @@ impl Handler {
             true => &self.mirrored,
             false => &self.upstreams,
         };
-        let upstreams = &(Arc::new(upstreams.for_audience(audience)) as Arc<dyn Upstreams>);
+        let upstreams = &(Arc::new(match is_trusted {
+            true => upstreams.clone(),
+            false => upstreams.for_anonymous(name, access.public_imports_until()),
+        }) as Arc<dyn Upstreams>);
         if !is_trusted && upstreams.requires_auth(name) {
-            let why = "authentication required for this private upstream registry";
-            return Err(match sender.permissions.caller() {
-                Caller::Anonymous => {
-                    auth::unauthorized(format!("{why}: log in with a username and password"))
-                }
-                other if other.restriction().is_some() => Error::new(
-                    Problem::Denied,
-                    format!(
-                        "{why}, and the credentials of {} are limited to other repositories",
-                        other.name()
-                    ),
-                ),
-                other => {
-                    Error::new(Problem::Denied, format!("{why}, and no access rule matches {}", other.name()))
-                }
-            });
+            return Err(private_upstream(sender.permissions.caller()));
         }
         // Imported tags change in this cluster, so they follow the same rules as pushed ones.
         let is_by_name = matches!(
@@ -354,7 +373,17 @@ impl Handler {
         let (path, query, headers) = (head.uri.path(), &request.query, &head.headers);
         let upstream_request = UpstreamRequest { upstreams, reader, metrics, name, path, query, headers };
         let mut response =
-            proxy::endpoints::dispatch(&upstream_request, &request.route, &head.method).await?;
+            match proxy::endpoints::dispatch(&upstream_request, &request.route, &head.method).await {
+                // Logging in again would not help.
+                Err(error)
+                    if error.problem() == Problem::Unauthorized
+                        && !is_trusted
+                        && !matches!(sender.permissions.caller(), Caller::Anonymous | Caller::Mirror) =>
+                {
+                    return Err(private_upstream(sender.permissions.caller()));
+                }
+                response => response?,
+            };
         headers::warning(&mut response, warning);
         if let Route::Manifest(_, reference) = &request.route
             && let Some((repo, digest)) = imported::find(&metadata.local(), name, reference)?
@@ -365,5 +394,22 @@ impl Handler {
             }
         }
         Ok(response)
+    }
+}
+
+/// Returns the error for a caller without permission for private upstream images.
+fn private_upstream(caller: &Caller) -> Error {
+    let (why, name) = ("authentication required for this private upstream registry", caller.name());
+    match caller {
+        Caller::Anonymous | Caller::Mirror => {
+            auth::unauthorized(format!("{why}: log in with a username and password"))
+        }
+        _ if caller.restriction().is_some() => Error::new(
+            Problem::Denied,
+            format!("{why}, and the credentials of {name} are limited to other repositories"),
+        ),
+        _ => {
+            Error::new(Problem::Denied, format!("{why}, and no access rule grants {name} its private images"))
+        }
     }
 }

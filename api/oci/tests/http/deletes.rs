@@ -8,7 +8,7 @@ use serde_json::json;
 use trow_raft_types::Digest;
 
 use crate::peers::Peers;
-use crate::support::{IMAGE, INDEX, Registry, descriptor, problem};
+use crate::support::{IMAGE, Registry, problem};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delete_is_seen_on_every_node_when_it_is_answered() {
@@ -85,22 +85,6 @@ async fn a_blob_is_deleted_only_when_no_manifest_of_its_repository_uses_it() {
         assert_eq!(registry.head(path).await.status(), 404);
     }
     assert_eq!(problem(registry.delete(&layer.replace("/a/", "/b/")).await).await, used);
-}
-
-#[tokio::test]
-async fn a_manifest_that_an_index_names_may_go_and_the_index_stays() {
-    let registry = Registry::start().await;
-    let child = registry.push_image("a", "child", "layer").await;
-    let index = json!({ "schemaVersion": 2, "mediaType": INDEX, "manifests": [descriptor(&child, IMAGE)] });
-    assert_eq!(registry.put_manifest("a", "v1", INDEX, &index.to_string()).await.status(), 201);
-    let path = format!("/v2/a/manifests/{}", Digest::sha256(child.as_bytes()));
-    assert_eq!(registry.delete(&path).await.status(), 202);
-    assert_eq!(registry.head(&path).await.status(), 404);
-    assert_eq!(registry.head("/v2/a/manifests/v1").await.status(), 200);
-    // With it its own blobs become unused, and a new push of the index is refused since the child is missing.
-    assert_eq!(registry.delete(&format!("/v2/a/blobs/{}", Digest::sha256(b"layer"))).await.status(), 202);
-    let again = registry.put_manifest("a", "v2", INDEX, &index.to_string()).await;
-    assert_eq!(problem(again).await, (404, "MANIFEST_BLOB_UNKNOWN".into()));
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use trow_api_oci::auth::{Htpasswd, Users};
 use trow_api_oci::proxy::fake::Repo;
 use trow_api_oci::{AuthSettings, Settings};
 use trow_api_policy::retention::RetentionPolicy;
+use trow_api_policy::retention::immutable::ImmutableTags;
 use trow_api_policy::retention::plan::{Clock, plan};
 use trow_api_spec::UpstreamName;
 use trow_raft_types::Command;
@@ -69,8 +70,8 @@ async fn json_of(registry: &Registry, path: &str) -> Value {
 
 #[tokio::test]
 async fn each_image_has_its_own_visibility() {
-    for (registry, unknown) in [(with_users().await, 401), (Registry::start().await, 200)] {
-        for (tag, status) in [("public", 200), ("restricted", 401), ("private", 401), ("unknown", unknown)] {
+    for registry in [with_users().await, Registry::start().await] {
+        for (tag, status) in [("public", 200), ("restricted", 401), ("private", 401), ("unknown", 401)] {
             import(&registry, tag, Some(tag).filter(|tag| *tag != "unknown")).await;
             assert_eq!(anonymous(&registry, tag).await, [status; 3], "{tag}");
         }
@@ -221,7 +222,10 @@ async fn retention_deletes_imported_images_only_if_a_rule_names_them() {
         let policy = RetentionPolicy::parse(&format!("version: 1\n{rules}")).unwrap();
         let day = Duration::from_secs(86_400);
         let clock = Clock { now: SystemTime::now() + 10 * day, grace: day };
-        let due = plan(&registry.metadata.local(), &policy, &STORED.parse().unwrap(), clock).unwrap().due;
+        let view = registry.metadata.local();
+        let due = plan(&view, &policy, &ImmutableTags::load(&view).unwrap(), &STORED.parse().unwrap(), clock)
+            .unwrap()
+            .due;
         assert_eq!(due.len(), count, "{rules}");
     }
 }

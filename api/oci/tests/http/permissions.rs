@@ -92,7 +92,8 @@ fn requests(manifest: &str) -> Vec<(Method, String, Right)> {
 
 /// Sends every request as this caller. `expected` is the answer for a right that the caller lacks.
 async fn walk(settings: Settings, sent: &[String], expected: impl Fn(Right) -> Option<(u16, &'static str)>) {
-    let scheme = if settings.auth.users.is_some() { "Bearer realm=" } else { "Basic realm=" };
+    let is_open = settings.auth.users.is_none() && settings.auth.anonymous_pull;
+    let scheme = if is_open { "Basic realm=" } else { "Bearer realm=" };
     let registry = Registry::with(settings).await;
     let manifest =
         Digest::sha256(registry.push_image_as_admin("a", "v1", "layer").await.as_bytes()).to_string();
@@ -132,7 +133,6 @@ async fn every_route_tells_anonymous_callers_the_same() {
     for (has_users, pull, push, allowed) in [
         (false, true, false, &[Right::Greet, Right::Pull, Right::Push][..]),
         (false, false, false, &[]),
-        (true, true, false, &[Right::Pull]),
         (true, true, true, &[Right::Pull, Right::Push]),
         (true, false, false, &[]),
     ] {
@@ -195,7 +195,7 @@ async fn unknown_names_and_wrong_passwords_read_the_same() {
 
 #[tokio::test]
 async fn switched_off_deletes_are_405_for_whoever_may_look() {
-    let off = |pull| Settings { delete: false, ..settings(Some(users(4)), pull, false) };
+    let off = |is_open| Settings { delete: false, ..settings(Some(users(4)), true, is_open) };
     let path = "/v2/a/manifests/v1";
     let registry = Registry::with(off(true)).await;
     assert_eq!(registry.request(Method::DELETE, path).send().await.unwrap().status(), 405);
@@ -311,12 +311,19 @@ async fn changes_are_made_in_the_name_of_the_caller() {
 }
 
 #[tokio::test]
-async fn the_catalog_challenges_a_caller_without_credentials_only_if_configured() {
-    for (has_users, catalog_challenge, expected) in
-        [(true, false, 200), (false, true, 200), (true, true, 401)]
-    {
-        let auth =
-            AuthSettings { users: has_users.then(|| users(4)), catalog_challenge, ..AuthSettings::default() };
+async fn the_catalog_challenges_a_caller_without_credentials_if_it_is_empty_or_configured() {
+    for (has_users, anonymous_push, catalog_challenge, expected) in [
+        (true, false, false, 401),
+        (true, true, false, 200),
+        (false, true, true, 200),
+        (true, true, true, 401),
+    ] {
+        let auth = AuthSettings {
+            users: has_users.then(|| users(4)),
+            anonymous_push,
+            catalog_challenge,
+            ..AuthSettings::default()
+        };
         let registry = Registry::with(Settings { auth, ..Settings::default() }).await;
         let response = registry.get("/v2/_catalog").await;
         assert_eq!(response.status(), expected);

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 use trow_api_policy::retention::RetentionPolicy;
+use trow_api_policy::retention::immutable::ImmutableTags;
 use trow_api_policy::retention::plan::{Clock, PendingDeletion, plan};
 use trow_raft_types::command::RunningImage;
 use trow_raft_types::{Command, Digest};
@@ -17,7 +18,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 fn planned(registry: &Registry, rules: &str, days: u32) -> Vec<PendingDeletion> {
     let rules = RetentionPolicy::parse(&format!("version: 1\n{rules}")).unwrap();
     let clock = Clock { now: SystemTime::now() + DAY * days, grace: DAY };
-    plan(&registry.metadata.local(), &rules, &"app".parse().unwrap(), clock).unwrap().due
+    let view = registry.metadata.local();
+    plan(&view, &rules, &ImmutableTags::load(&view).unwrap(), &"app".parse().unwrap(), clock).unwrap().due
 }
 
 pub fn due(registry: &Registry, rules: &str, days: u32) -> Vec<String> {
@@ -63,6 +65,23 @@ async fn untagged(registry: &Registry, layer: &str) -> String {
 pub fn index(parts: &[&str]) -> Value {
     let parts: Vec<Value> = parts.iter().map(|part| descriptor(part, IMAGE)).collect();
     json!({ "schemaVersion": 2, "mediaType": INDEX, "manifests": parts })
+}
+
+#[tokio::test]
+async fn an_immutable_tag_is_never_due_and_does_not_count_among_the_newest() {
+    let registry = Registry::start().await;
+    for tag in ["v1", "build-1", "build-2", "v2"] {
+        registry.push_image("app", tag, tag).await;
+    }
+    let rules = "delete: [{repos: [app], tags: ['*'], unless: {newest: 1}}]";
+    for (access, expected) in [
+        ("version: 1\nimmutable: [{repos: [other], tags: [v*]}]", &["build-1", "build-2", "v1"][..]),
+        ("version: 1\nimmutable: [{repos: [app], tags: [v*]}]", &["build-1"]),
+        ("version: 99", &[]),
+    ] {
+        apply(&registry, Command::SetAccess { base: None, document: access.into() }).await;
+        assert_eq!(due(&registry, rules, 0), expected, "{access}");
+    }
 }
 
 #[tokio::test]

@@ -23,6 +23,12 @@ async fn names_are_answered_as_stale_and_misses_not_at_all() {
     let registry = peers.registry(1).await;
     let text = registry.push_image("a", "v1", "layer").await;
     registry.push_image_as_admin("f/imported_from/docker.io/library/a", "v1", "layer").await;
+    let public = registry
+        .request(Method::PUT, "/v2/f/imported_from/docker.io/library/a/manifests/v1")
+        .bearer_auth(crate::support::TOKEN);
+    let public =
+        public.header("content-type", IMAGE).header(trow_api_oci::http::headers::VISIBILITY, "public");
+    assert_eq!(public.body(text.clone()).send().await.unwrap().status(), 201);
     let fresh = registry.get("/v2/a/manifests/v1").await;
     assert_eq!((fresh.status().as_u16(), warning(&fresh)), (200, ""));
 

@@ -92,13 +92,14 @@ impl Registry {
         Registry::over(metadata, blobs, settings, vec![dir]).await
     }
 
-    /// A registry with metadata that exists already.
+    /// A registry with metadata that exists already. Without users, it is open like `trow dev`.
     pub async fn over(
         metadata: Metadata,
         blobs: Arc<FakeBlobs>,
-        settings: Settings,
+        mut settings: Settings,
         dirs: Vec<tempfile::TempDir>,
     ) -> Registry {
+        settings.auth.anonymous_push |= settings.auth.users.is_none() && settings.auth.anonymous_pull;
         let mut counters = Counters::default();
         let manifest_cache = ManifestCache::default();
         let upstreams = Arc::new(FakeUpstreams::default());
@@ -133,6 +134,15 @@ impl Registry {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = Client::builder().timeout(BOUND).build().unwrap();
         Registry { address, blobs, upstreams, counters, manifest_cache, metadata, client, _dirs: dirs }
+    }
+
+    /// Sets an access policy with these rules.
+    pub async fn set_rules(&self, rules: &str) {
+        let document = format!("version: 1\nrules: [{rules}]").into();
+        self.metadata
+            .propose("test", trow_raft_types::Command::SetAccess { base: None, document })
+            .await
+            .unwrap();
     }
 
     pub fn url(&self, path: &str) -> String {

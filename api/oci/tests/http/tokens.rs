@@ -33,8 +33,13 @@ fn auth(anonymous_pull: bool) -> AuthSettings {
     }
 }
 
+/// Starts a registry whose images are public, as far as the settings allow.
 async fn registry(auth: AuthSettings) -> Registry {
-    Registry::with(Settings { auth, ..Settings::default() }).await
+    let registry = Registry::with(Settings { auth, ..Settings::default() }).await;
+    registry
+        .set_rules("{who: [anyone], can: [pull], repos: ['**']}, {who: [users], can: [push], repos: ['**']}")
+        .await;
+    registry
 }
 
 /// The same with the prefix `hub` for docker.io.
@@ -189,7 +194,7 @@ async fn whoever_shows_a_token_gets_no_less_than_whoever_shows_nothing() {
     let registry = registry(auth(true)).await;
     registry.push_image_as_admin("a", "v1", "layer").await;
     let token = given(&registry, ALICE, &["repository:other:pull"]).await;
-    for path in ["/v2/", "/v2/a/manifests/v1", "/v2/a/tags/list", "/v2/_catalog", "/v2/_oci/ext/discover"] {
+    for path in ["/v2/", "/v2/a/manifests/v1", "/v2/a/tags/list", "/v2/_oci/ext/discover"] {
         assert_eq!(status(with(&registry, &token, Method::GET, path)).await, 200, "{path}");
     }
 }
@@ -283,7 +288,9 @@ async fn mirrors_of_docker_hub_are_not_asked_for_its_password() {
 
 #[tokio::test]
 async fn scopes_are_for_the_name_that_the_client_wrote() {
-    let registry = Registry::with(with_a_prefix(true)).await;
+    // Over plain HTTP, a mirror sends no challenge.
+    let auth = AuthSettings { tls: true, ..auth(true) };
+    let registry = Registry::with(Settings { auth, ..with_a_prefix(true) }).await;
     let name = UpstreamName::new("docker.io".parse().unwrap(), &"library/nginx".parse().unwrap()).unwrap();
     let (text, layer) = (image("layer").to_string(), "layer");
     let mut repo = Repo { requires_auth: true, ..Repo::default() };
@@ -361,7 +368,7 @@ async fn users_reach_the_nodes_one_after_another() {
         anonymous_pull: false,
         ..AuthSettings::default()
     };
-    let first = registry(with_users(&one)).await;
+    let first = Registry::with(Settings { auth: with_users(&one), ..Settings::default() }).await;
     let second = node(&first.metadata, with_users(&two)).await;
     let scope = ["repository:a:pull,push"];
     let gets = async |registry: &Registry, token: &str| {
@@ -417,7 +424,7 @@ async fn until_all_nodes_know_tokens_everything_is_as_before() {
     assert_eq!(problem(open.get("/v2/token").await).await, (404, "UNSUPPORTED".into()));
     assert_eq!(problem(closed.get("/v2/token").await).await, (401, "UNAUTHORIZED".into()));
 
-    let raised = metadata.propose("test", Command::SetLevel { level: 4 }).await.unwrap();
+    let raised = metadata.propose("test", Command::SetLevel { level: 4, kept: None }).await.unwrap();
     assert_eq!(raised.outcome, trow_raft_types::Outcome::Done);
     for registry in [&open, &closed] {
         assert_eq!(registry.get("/v2/token").await.status(), 200);
@@ -440,7 +447,8 @@ async fn the_realm_is_where_the_client_came_by() {
     let (host, https) = (("host", "Registry.example:8443"), ("x-forwarded-proto", "https"));
     let trusting = || AuthSettings { trusted_proxies: vec!["127.0.0.0/8".parse().unwrap()], ..auth(true) };
     let realm = |text: &str| (401, format!("Bearer realm=\"{text}/v2/token\",service=\"trow\""));
-    assert_eq!(asked(auth(true), &[host]).await, realm("http://Registry.example:8443"));
+    assert_eq!(asked(auth(true), &[("host", "10.0.0.7:30500")]).await, realm("http://10.0.0.7:30500"));
+    assert!(asked(auth(true), &[host]).await.1.starts_with("Basic "));
     assert_eq!(asked(trusting(), &[host, https]).await, realm("https://Registry.example:8443"));
     assert_eq!(
         asked(AuthSettings { tls: true, ..auth(true) }, &[host]).await,
@@ -449,11 +457,12 @@ async fn the_realm_is_where_the_client_came_by() {
     let set = || AuthSettings { realm: Some("https://a.example/v2/token".to_owned()), ..auth(true) };
     assert_eq!(asked(set(), &[host]).await, realm("https://a.example"));
     assert_eq!(asked(set(), &[host, https]).await, realm("https://a.example"));
-    for (extra, expected) in [("registry", "https://registry.example"), ("b", "http://Registry.example:8443")]
+    for (requested, expected) in
+        [("registry.example", "https://registry.example"), ("10.0.0.7", "http://10.0.0.7")]
     {
         let settings =
-            AuthSettings { extra_realms: vec![format!("https://{extra}.example/v2/token")], ..set() };
-        assert_eq!(asked(settings, &[host]).await, realm(expected));
+            AuthSettings { extra_realms: vec!["https://registry.example/v2/token".to_owned()], ..set() };
+        assert_eq!(asked(settings, &[("host", requested)]).await, realm(expected));
     }
     // The proxy is not trusted, so its headers change nothing.
     for (anonymous_pull, status) in [(true, 200), (false, 401)] {

@@ -319,6 +319,10 @@ async fn what_upstreams_say_no_to_has_its_code() {
             for way in WAYS {
                 let path = path(way, rest);
                 let head = registry.head(&path).await;
+                if status == 401 && path.contains("ns=") {
+                    assert_eq!(head.status(), 403, "a mirror sends no challenge over plain HTTP");
+                    continue;
+                }
                 assert_eq!(head.status().as_u16(), status, "{path} {fails:?}");
                 let response = registry.get(&path).await;
                 assert_eq!(header(&response, "retry-after"), retry, "{path} {fails:?}");
@@ -472,7 +476,8 @@ async fn what_comes_by_a_login_goes_to_those_who_are_known() {
     for (anonymous_pull, needs_user, open) in
         [(true, true, false), (true, false, true), (false, false, false), (false, true, false)]
     {
-        let auth = AuthSettings { users: Some(users.clone()), anonymous_pull, ..AuthSettings::default() };
+        let auth =
+            AuthSettings { users: Some(users.clone()), anonymous_pull, tls: true, ..AuthSettings::default() };
         let registry = Registry::with(Settings { auth, ..settings() }).await;
         registry.upstreams.put(name(HOST, "team/app"), Repo { requires_auth: needs_user, ..repo(&layer()) });
         let digest = Digest::sha256(&layer());

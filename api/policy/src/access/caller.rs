@@ -28,6 +28,8 @@ pub enum Caller {
     PersonalToken(Arc<PersonalTokenCaller>),
     /// A robot account that a team manages.
     ScopedRobot(Arc<ScopedRobotCaller>),
+    /// A Kubernetes node with the secret that Trow generates for the chart's mirror.
+    Mirror,
     /// A client with the admin token.
     Admin,
 }
@@ -82,6 +84,8 @@ pub struct OidcCaller {
 impl Caller {
     /// The user name to send when the admin token is used as a password.
     pub const ADMIN: &str = "admin";
+    /// The name of [`Caller::Mirror`]. No user can have it, because it contains a colon.
+    pub const MIRROR: &str = "system:mirror";
     pub(super) const ANONYMOUS: &str = "anonymous";
     /// Reserved user names. The log uses them for the administrator, anonymous callers and nodes.
     pub const RESERVED: [&str; 3] = [Caller::ADMIN, Caller::ANONYMOUS, SYSTEM];
@@ -95,6 +99,7 @@ impl Caller {
             Caller::ScopedRobot(robot) => &robot.name,
             Caller::Oidc(issued) | Caller::Sso(issued) => &issued.name,
             Caller::PersonalToken(token) => &token.owner.name,
+            Caller::Mirror => Caller::MIRROR,
             Caller::Admin => Caller::ADMIN,
         }
     }
@@ -115,6 +120,7 @@ impl Caller {
             | Caller::Robot(_)
             | Caller::Oidc(_)
             | Caller::Sso(_)
+            | Caller::Mirror
             | Caller::Admin => None,
         }
     }
@@ -133,6 +139,7 @@ impl Caller {
             | Caller::User(_)
             | Caller::Robot(_)
             | Caller::ScopedRobot(_)
+            | Caller::Mirror
             | Caller::Admin => None,
         }
     }

@@ -9,7 +9,10 @@ use trow_api_spec::upstream_name::ROOT;
 use super::pattern::RepoPattern;
 use super::principal::Principal;
 use super::teams::ManageRule;
-use super::{AccessPolicy, AnonymousLimits, ClusterPermission, Rule, ScopedRobotCaller, Verb};
+use super::{
+    AccessPolicy, AnonymousLimits, Caller, ClusterPermission, ROBOT_PREFIX, RobotCaller, Rule,
+    ScopedRobotCaller, Verb,
+};
 use crate::yaml::reader::Invalid;
 
 /// The maximum number of warnings reported.
@@ -36,6 +39,27 @@ pub struct Accounts {
     pub inactive_groups: BTreeSet<String>,
     /// The scoped robot accounts that have a valid secret.
     pub scoped: Vec<Arc<ScopedRobotCaller>>,
+}
+
+impl Accounts {
+    /// Returns the caller that logs in as `name`, or `None` for a robot account without a valid secret.
+    pub fn caller(&self, name: &str) -> Option<Caller> {
+        match name.parse() {
+            _ if name == Caller::ADMIN => Some(Caller::Admin),
+            Ok(Principal::Mirror) => Some(Caller::Mirror),
+            _ if !name.starts_with(ROBOT_PREFIX) => Some(Caller::User(name.into())),
+            _ => {
+                let robot = |groups: &Vec<String>| RobotCaller {
+                    name: name.to_owned(),
+                    groups: groups.clone(),
+                    expires_at: None,
+                };
+                let scoped =
+                    || self.scoped.iter().find(|it| it.name == name).cloned().map(Caller::ScopedRobot);
+                self.robots.get(name).map(|groups| Caller::Robot(Arc::new(robot(groups)))).or_else(scoped)
+            }
+        }
+    }
 }
 
 /// Validates an access policy against the existing accounts.
@@ -150,6 +174,8 @@ impl<'a> Validator<'a> {
             Principal::Robot(name) => self.accounts.robots.contains_key(name),
             Principal::Group(name) => self.members(name).iter().any(|member| self.exists(member)),
             Principal::Anyone
+            | Principal::Authenticated
+            | Principal::Mirror
             | Principal::ScopedRobots(_)
             | Principal::Subject { .. }
             | Principal::Claims { .. } => true,
@@ -259,7 +285,7 @@ impl<'a> Validator<'a> {
     /// Returns whether the rule can apply to a principal for which `is_kind` is true.
     fn can_apply_to(&self, rule: &Rule, is_kind: impl Fn(&Principal) -> bool) -> bool {
         rule.who.iter().any(|who| match who {
-            Principal::Anyone => true,
+            Principal::Anyone | Principal::Authenticated => true,
             Principal::Group(name) => self.members(name).iter().any(&is_kind),
             other => is_kind(other),
         })

@@ -108,6 +108,8 @@ pub fn for_name(
             Caller::ScopedRobot(account.ok_or_else(why)?.clone())
         }
         Ok(Principal::Anyone) => Caller::Anonymous,
+        Ok(Principal::Mirror) => Caller::Mirror,
+        Ok(Principal::Authenticated) => robot(Vec::new()),
         Ok(Principal::Users) => Caller::User(who.into()),
         Ok(Principal::User(name)) => {
             let is_unknown = accounts.is_some_and(|accounts| !accounts.users.contains(&name));
@@ -240,8 +242,7 @@ pub fn for_permissions(permissions: &Permissions, repo: &RepoName) -> Explanatio
                 .to_owned(),
         ),
         RepoKind::Cached => notes.push(
-            "upstream repositories are read-only, and require authentication if they are fetched with \
-             credentials"
+            "upstream repositories are read-only, and a rule for `anyone` does not cover private ones"
                 .to_owned(),
         ),
         RepoKind::Local | RepoKind::Staging | RepoKind::ScanResults => {}
@@ -335,7 +336,7 @@ fn grants_within(
     }
     if found.iter().all(|(_, can)| can.is_empty()) {
         for segment in repo.as_str().split('/') {
-            if matches!(who, Principal::Users | Principal::Anyone) {
+            if *who == Principal::Users || who.is_unrestricted() {
                 found.push((segment.to_owned(), can(Placeholders { user: Some(segment), namespace: None })));
             }
             let accounts = match who {
@@ -346,7 +347,9 @@ fn grants_within(
                 Principal::Claims { issuer, .. } if rules.is_kubernetes(issuer) => {
                     Some(format!("{who} in the namespace {segment}"))
                 }
-                Principal::Anyone => Some(format!("service accounts in the namespace {segment}")),
+                Principal::Anyone | Principal::Authenticated => {
+                    Some(format!("service accounts in the namespace {segment}"))
+                }
                 _ => None,
             };
             found.extend(

@@ -142,7 +142,9 @@ fn group(r: &mut Reader, field: &Field, place: FieldValue<'_>, issuers: &[String
     let list = Some(place).filter(|place| !matches!(place.node.value, Value::Null));
     let members = r.items(list, |r, place| {
         let member = who(r, &place, issuers)?;
-        if matches!(member, Principal::Group(_) | Principal::Anyone | Principal::ScopedRobots(_)) {
+        if member.is_unrestricted()
+            || matches!(member, Principal::Group(_) | Principal::Mirror | Principal::ScopedRobots(_))
+        {
             r.error(
                 &place.field,
                 place.node.at,
@@ -209,24 +211,25 @@ fn rule(r: &mut Reader, place: &FieldValue<'_>, issuers: &[String]) -> Option<Ru
         except: list(r, &fields, "except", |r, place| r.parsed(&place)),
         cluster: list(r, &fields, "cluster", |r, place| r.one_of(Some(place), &ClusterPermission::ALL)),
     };
-    if rule.who.contains(&Principal::Anyone) && rule.cluster.contains(&ClusterPermission::Admin) {
+    let is_unrestricted = rule.who.iter().any(Principal::is_unrestricted);
+    if is_unrestricted && rule.cluster.contains(&ClusterPermission::Admin) {
         r.error(
             &place.field,
             fields.at,
             "would allow anyone to administer the cluster: list specific users or groups",
         );
     }
-    if rule.who.contains(&Principal::Anyone) && rule.cluster.contains(&ClusterPermission::Scan) {
+    if is_unrestricted && rule.cluster.contains(&ClusterPermission::Scan) {
         let why =
             "would allow anyone to pull every image and to forge scan results: list the worker's account";
         r.error(&place.field, fields.at, why);
     }
-    if rule.who.contains(&Principal::Anyone) && rule.cluster.contains(&ClusterPermission::Replicate) {
+    if is_unrestricted && rule.cluster.contains(&ClusterPermission::Replicate) {
         let why =
             "would allow anyone to pull every image and to read all accounts: list the secondary's account";
         r.error(&place.field, fields.at, why);
     }
-    if rule.who.contains(&Principal::Anyone) && rule.can.contains(&Verb::Manage) {
+    if is_unrestricted && rule.can.contains(&Verb::Manage) {
         r.error(
             &place.field,
             fields.at,
@@ -234,7 +237,11 @@ fn rule(r: &mut Reader, place: &FieldValue<'_>, issuers: &[String]) -> Option<Ru
         );
     }
     let grants_only_pull = rule.cluster.is_empty() && rule.can.iter().all(|verb| *verb == Verb::Pull);
-    if let Some(who) = rule.who.iter().find(|who| who.is_scoped_robots() && !grants_only_pull) {
+    if let Some(who) = rule
+        .who
+        .iter()
+        .find(|who| (who.is_scoped_robots() || **who == Principal::Mirror) && !grants_only_pull)
+    {
         let why =
             format!("{who} can be granted only `can: [pull]`: move the other permissions to a separate rule");
         r.error(&place.field, fields.at, why);

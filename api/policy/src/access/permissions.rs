@@ -19,6 +19,8 @@ pub struct Permissions {
     pub(super) groups: BTreeSet<String>,
     /// The indexes of the rules that apply to the caller, in ascending order.
     pub(super) rule_indexes: Vec<usize>,
+    /// Those of them that name the caller, and not only `anyone`.
+    pub(super) named_indexes: Vec<usize>,
     /// Those of them that name the caller as a scoped robot account.
     pub(super) shared_indexes: Vec<usize>,
 }
@@ -57,22 +59,46 @@ impl Permissions {
         self.is_authenticated
     }
 
-    /// Returns whether the caller may pull from `repo` as an authenticated caller, which private upstream registries
-    /// and private imported images require. Outside its [`Restriction`](super::Restriction) and the rules for scoped
-    /// robot accounts, a caller is anonymous.
+    /// Returns whether the caller may pull private upstream images from `repo`, cached or imported. A rule for `anyone`
+    /// grants only what an anonymous client gets.
     pub fn may_pull_private(&self, repo: &RepoName) -> bool {
-        self.is_authenticated && self.decide_as_self(Verb::Pull, repo).is_some()
+        let rules = if self.rules.has_earlier_defaults { &self.rule_indexes } else { &self.named_indexes };
+        self.is_authenticated && self.decide_by(rules, Verb::Pull, repo).is_some()
     }
 
-    /// Returns whether any rule applies to the caller, ignoring rules for `anyone`.
+    /// Returns whether the caller is logged in, and may pull every image of `repo`. Scan results require that.
+    pub fn may_inspect(&self, repo: &RepoName) -> bool {
+        self.may_pull_private(repo)
+            || self.is_authenticated
+                && self.decide_by(&self.rule_indexes, Verb::Pull, repo).is_some()
+                && !self.rules.private_repos.contains(repo)
+    }
+
+    /// Returns whether the caller may pull private upstream images from `repo` only until the cluster has safe defaults.
+    pub fn will_lose_private(&self, repo: &RepoName) -> bool {
+        self.may_pull_private(repo) && self.decide_by(&self.named_indexes, Verb::Pull, repo).is_none()
+    }
+
+    /// Returns whether no rule grants the caller more than `pull`, apart from what it could do without logging in.
+    pub fn can_only_pull(&self) -> bool {
+        let is_public = |at: &usize| self.rules.limits.push && !self.named_indexes.contains(at);
+        let mut rules =
+            self.rule_indexes.iter().filter(|at| !is_public(at)).map(|at| &self.rules.policy.rules[*at]);
+        rules.all(|rule| {
+            (rule.cluster.is_empty() || rule.who.contains(&Principal::Anyone))
+                && rule.can.iter().all(|verb| *verb == Verb::Pull)
+        })
+    }
+
+    /// Returns whether any rule applies to the caller, ignoring those for everyone.
     pub fn has_explicit_rule(&self) -> bool {
-        self.applicable_rules().any(|rule| !rule.who.contains(&Principal::Anyone))
+        self.applicable_rules().any(|rule| !rule.who.iter().any(Principal::is_unrestricted))
     }
 
     /// Returns the first rule that allows the caller to perform `verb` on `repo`. Upstream repositories are named
     /// `f/<host>/<repository>`.
     pub fn decide(&self, verb: Verb, repo: &RepoName) -> Option<Grant<'_>> {
-        self.decide_as_self(verb, repo).or_else(|| {
+        self.decide_by(&self.rule_indexes, verb, repo).or_else(|| {
             let is_public =
                 self.caller.restriction().is_some() && verb == Verb::Pull && self.rules.limits.pull;
             let rules = self.applicable_rules().filter(|_| is_public && repo.kind().follows_access_rules());
@@ -81,8 +107,8 @@ impl Permissions {
         })
     }
 
-    /// Like [`Permissions::decide`], without the anonymous pulls that a restricted caller falls back to.
-    fn decide_as_self(&self, verb: Verb, repo: &RepoName) -> Option<Grant<'_>> {
+    /// Like [`Permissions::decide`], for these rules and without the anonymous pulls that a restricted caller falls back to.
+    fn decide_by(&self, indexes: &[usize], verb: Verb, repo: &RepoName) -> Option<Grant<'_>> {
         let (kind, follows_rules) = (repo.kind(), repo.kind().follows_access_rules());
         let is_outside = self.caller.restriction().is_some_and(|it| !follows_rules || !it.allows(verb, repo));
         if matches!(self.caller, Caller::ScopedRobot(_)) {
@@ -97,8 +123,9 @@ impl Permissions {
         }
         let is_open =
             self.settings_allow(verb) && follows_rules && (verb != Verb::Manage || self.caller.is_person());
-        let rule = self
-            .applicable_rules()
+        let rule = indexes
+            .iter()
+            .map(|at| &self.rules.policy.rules[*at])
             .filter(|_| is_open)
             .find(|rule| rule.allows(verb, repo, self.placeholders()));
         rule.map(Rule::grant).or_else(|| self.cluster_rule_for(verb, kind))
@@ -169,6 +196,12 @@ impl Permissions {
         prefixes
     }
 
+    /// Returns whether the caller may pull from any repository other than the upstream ones. Ignores `except`.
+    pub fn may_pull_pushed(&self) -> bool {
+        self.settings_allow(Verb::Pull)
+            && self.pull_prefixes().iter().any(|prefix| !prefix.starts_with(CACHED_PREFIX))
+    }
+
     /// Returns the tags that this caller must not overwrite in a push.
     pub fn unmovable_tags(&self, repo: &RepoName) -> TagPatterns {
         if self.may(Verb::Push, repo) { self.rules.immutable_tags(repo) } else { TagPatterns::all() }
@@ -186,7 +219,10 @@ impl Permissions {
 
     pub(super) fn settings_allow(&self, verb: Verb) -> bool {
         let limits = self.rules.limits;
-        self.is_authenticated || limits.pull && (verb == Verb::Pull || limits.push)
+        match self.caller {
+            Caller::Mirror => verb == Verb::Pull || limits.push,
+            _ => self.is_authenticated || limits.pull && (verb == Verb::Pull || limits.push),
+        }
     }
 
     pub(super) fn applicable_rules(&self) -> impl Iterator<Item = &Rule> {

@@ -8,11 +8,18 @@ use trow_raft_types::request::wildcard_match;
 use super::caller::{Caller, OidcCaller, ROBOT_PREFIX, is_valid_name};
 use super::teams::TeamScope;
 
+/// The subject for every logged-in client. A plain word could be the name of a user in an existing policy.
+const AUTHENTICATED: &str = "system:authenticated";
+
 /// An entry of a rule's `who` list, or a member of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Principal {
     /// Every caller, authenticated or anonymous.
     Anyone,
+    /// Every logged-in caller, except scoped robot accounts and the mirror.
+    Authenticated,
+    /// The Kubernetes nodes of the chart's mirror.
+    Mirror,
     /// Every user in `auth.htpasswd`.
     Users,
     User(String),
@@ -40,6 +47,11 @@ impl Principal {
             Principal::Subject { issuer, .. } | Principal::Claims { issuer, .. } => Some(issuer),
             _ => None,
         }
+    }
+
+    /// Returns whether the principal matches callers whom nobody has chosen.
+    pub(super) fn is_unrestricted(&self) -> bool {
+        matches!(self, Principal::Anyone | Principal::Authenticated)
     }
 
     pub(super) fn is_scoped_robots(&self) -> bool {
@@ -91,6 +103,8 @@ impl FromStr for Principal {
             _ if text.is_empty() || text.len() > 512 || text.chars().any(char::is_control) => {
                 Err("a name must have 1 to 512 bytes and no control characters")
             }
+            _ if text == AUTHENTICATED => Ok(Principal::Authenticated),
+            _ if text == Caller::MIRROR => Ok(Principal::Mirror),
             Some(("group", name)) => plain(name).map(Principal::Group),
             Some((_, "")) => Err("specify a subject after the issuer, or * for all"),
             Some((issuer, pattern)) => {
@@ -126,6 +140,8 @@ impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Principal::Anyone => f.write_str("anyone"),
+            Principal::Authenticated => f.write_str(AUTHENTICATED),
+            Principal::Mirror => f.write_str(Caller::MIRROR),
             Principal::Users => f.write_str("users"),
             Principal::User(name) | Principal::Robot(name) => f.write_str(name),
             Principal::ScopedRobots(None) => write!(f, "{ROBOT_PREFIX}*+*"),

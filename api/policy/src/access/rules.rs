@@ -12,7 +12,10 @@ use super::pattern::Placeholders;
 use super::principal::Principal;
 use super::roles::RoleRule;
 use super::teams::ManageRule;
-use super::{AccessPolicy, Caller, LoginSettings, OidcCaller, OidcProvider, Permissions, ScanWorker, Verb};
+use super::{
+    AccessPolicy, Caller, LoginSettings, OidcCaller, OidcProvider, Permissions, PrivateRepos, ScanWorker,
+    Verb, defaults,
+};
 
 /// The maximum sizes in bytes of a token's subject and of its retained claims. Both are embedded in the tokens
 /// that Trow issues, and so must fit in an HTTP header.
@@ -24,7 +27,7 @@ const CLAIMS_MAX: usize = 1024;
 pub struct AnonymousLimits {
     /// `auth.anonymous_pull`.
     pub pull: bool,
-    /// `auth.anonymous_push`, which has an effect only if users are configured.
+    /// `auth.anonymous_push`.
     pub push: bool,
 }
 
@@ -43,6 +46,11 @@ pub struct AccessRules {
     /// The rules that let a person manage repositories.
     pub(super) manage_rules: Vec<ManageRule>,
     scan_worker: Option<ScanWorker>,
+    /// Whether a rule for `anyone` opens private upstream images to accounts, as it does before safe defaults.
+    pub(super) has_earlier_defaults: bool,
+    /// Whether nobody has chosen the policy: it is the default, or an upgrade has stored it.
+    is_default: bool,
+    pub(super) private_repos: PrivateRepos,
 }
 
 /// The indexes of the groups and rules that list a principal.
@@ -78,6 +86,9 @@ impl AccessRules {
             by_token,
             manage_rules,
             scan_worker: None,
+            has_earlier_defaults: false,
+            is_default: false,
+            private_repos: PrivateRepos::default(),
         }
     }
 
@@ -101,19 +112,44 @@ impl AccessRules {
         self.issuers().iter().chain(self.scan_worker().map(ScanWorker::provider))
     }
 
-    /// Returns the text of the default policy, which applies until a policy is set.
-    pub fn default_text(limits: AnonymousLimits) -> String {
-        let pushers = if limits.push { "anyone" } else { "users" };
-        format!(
-            "version: 1\nrules:\n  - {{ who: [anyone], can: [pull], repos: [\"**\"] }}\n  \
-             - {{ who: [{pushers}], can: [push], repos: [\"**\"] }}\n"
-        )
-    }
-
     /// Builds the default rules, which apply until a policy is set.
     pub fn from_settings(limits: AnonymousLimits) -> AccessRules {
-        let document = AccessPolicy::parse(&AccessRules::default_text(limits)).unwrap_or_default();
-        AccessRules { revision: None, ..AccessRules::new(document, 0, Vec::new(), limits) }
+        AccessRules::from_default(&defaults::text(limits), limits)
+    }
+
+    /// Builds the default rules of a cluster whose feature level has no safe defaults yet.
+    pub fn from_earlier_settings(limits: AnonymousLimits) -> AccessRules {
+        AccessRules::from_default(&defaults::earlier_text(limits), limits).with_earlier_defaults()
+    }
+
+    fn from_default(text: &str, limits: AnonymousLimits) -> AccessRules {
+        let rules = AccessRules::new(AccessPolicy::parse(text).unwrap_or_default(), 0, Vec::new(), limits);
+        AccessRules { revision: None, ..rules.marked_default() }
+    }
+
+    /// Evaluates the rules as a cluster does whose feature level has no safe defaults yet.
+    pub fn with_earlier_defaults(self) -> AccessRules {
+        AccessRules { has_earlier_defaults: true, ..self }
+    }
+
+    /// Sets the upstream repositories that may have private images.
+    pub fn with_private_repos(self, private_repos: PrivateRepos) -> AccessRules {
+        AccessRules { private_repos, ..self }
+    }
+
+    /// Marks the policy as one that nobody has chosen.
+    pub fn marked_default(self) -> AccessRules {
+        AccessRules { is_default: true, ..self }
+    }
+
+    /// Returns whether nobody has chosen the policy: it is the default, or an upgrade has stored it.
+    pub fn is_default(&self) -> bool {
+        self.is_default
+    }
+
+    /// Returns the limits on anonymous callers.
+    pub fn limits(&self) -> AnonymousLimits {
+        self.limits
     }
 
     /// Returns the policy's revision, or `None` if no policy has been set.
@@ -137,6 +173,7 @@ impl AccessRules {
         match &caller {
             Caller::User(name) => names.extend([Principal::Users, Principal::User(name.to_string())]),
             Caller::Robot(robot) => names.push(Principal::Robot(robot.name.clone())),
+            Caller::Mirror => names.push(Principal::Mirror),
             Caller::Anonymous
             | Caller::Oidc(_)
             | Caller::Sso(_)
@@ -160,7 +197,10 @@ impl AccessRules {
         if let Caller::Robot(robot) = &caller {
             groups.extend(robot.groups.iter().cloned());
         }
-        let wider = groups.iter().map(|name| Principal::Group(name.clone())).chain([Principal::Anyone]);
+        // The mirror's secret is on every host and serves every Pod, and a scoped account has rules of its own.
+        let is_account = has_name && !matches!(caller, Caller::Mirror | Caller::ScopedRobot(_));
+        let wider = groups.iter().map(|name| Principal::Group(name.clone()));
+        let wider = wider.chain(is_account.then_some(Principal::Authenticated));
         mentions.extend(wider.filter_map(|who| self.by_name.get(&who)));
         let shared_indexes = match &caller {
             Caller::ScopedRobot(account) => self.shared_rules(account),
@@ -170,12 +210,21 @@ impl AccessRules {
             mentions.iter().flat_map(|mentions| &mentions.rules).chain(&shared_indexes).copied().collect();
         named_in.sort_unstable();
         named_in.dedup();
+        // With anonymous pulls disabled, `anyone` is how a policy names all accounts, and Pods need their own.
+        let is_excluded = caller == Caller::Mirror
+            && !self.limits.pull
+            && (self.revision.is_some() || self.has_earlier_defaults);
+        let for_anyone = if is_excluded { &[] } else { self.rules_naming(&Principal::Anyone) };
+        let mut rule_indexes = [&named_in, for_anyone].concat();
+        rule_indexes.sort_unstable();
+        rule_indexes.dedup();
         Permissions {
             rules: self.clone(),
             caller,
             is_authenticated: has_name,
             groups,
-            rule_indexes: named_in,
+            rule_indexes,
+            named_indexes: named_in,
             shared_indexes,
         }
     }
@@ -187,12 +236,7 @@ impl AccessRules {
 
     /// Returns the patterns of the immutable tags in `repo`.
     pub fn immutable_tags(&self, repo: &RepoName) -> TagPatterns {
-        let all = self.policy.immutable.iter();
-        let here = all.filter(|it| {
-            repo.with_upstream_name()
-                .any(|name| it.repos.iter().any(|pattern| pattern.matches(&name, Placeholders::default())))
-        });
-        TagPatterns(here.flat_map(|it| it.tags.iter().cloned()).collect())
+        self.policy.immutable_tags(repo)
     }
 
     /// Returns the repository patterns of the rules for `anyone`.

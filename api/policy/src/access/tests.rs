@@ -127,7 +127,7 @@ fn settings_take_away_from_callers_without_a_name_only() {
 #[test]
 fn without_a_document_all_is_as_the_settings_say() {
     for (pull, push, anonymous) in
-        [(true, true, "pull create push"), (true, false, "pull"), (false, true, ""), (false, false, "")]
+        [(true, true, "pull create push"), (true, false, ""), (false, true, ""), (false, false, "")]
     {
         let rules = Arc::new(AccessRules::from_settings(AnonymousLimits { pull, push }));
         assert_eq!(can(&rules, &Caller::Anonymous, "a/b"), anonymous, "{pull} {push}");

@@ -22,7 +22,7 @@ pub(super) const POLICIES: &[&str] =
 pub(super) const ROBOT: &[&str] =
     &["name", "groups", "expires", "overlap", "secretFile", "existingSecret", "secretKey"];
 pub(super) const ROOT: &[&str] = &["name", "file", "json"];
-pub(super) const CONFIRM: &[&str] = &["lockout", "adopt"];
+pub(super) const CONFIRM: &[&str] = &["lockout", "adopt", "revive"];
 
 pub(super) const NAME: &str = "the name must be at most 64 lower-case letters, digits, '.', '_' and '-'";
 const EMPTY: &str = "is empty: set a value or omit the field";
@@ -113,6 +113,7 @@ fn policies(
             r.error(&place.field, place.node.at, TWICE);
         }
         into.adopted.extend(r.items(confirm.get("adopt"), |r, place| r.parsed(&place)));
+        into.revived.extend(r.items(confirm.get("revive"), |r, place| r.text(&place).map(str::to_owned)));
     }
     errors
 }

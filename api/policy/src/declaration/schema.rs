@@ -92,6 +92,8 @@ struct Confirmations {
     lockout: Option<String>,
     /// Objects to take over, such as robot/ci, trust-root/corp, policy/access or pin/docker.io/library/nginx:1.29.
     adopt: Option<List<String>>,
+    /// Pruned robot accounts that get their secret back, as the warning names them, such as robot/ci@1799550000000.
+    revive: Option<List<String>>,
 }
 
 /// A robot account. Requires secretFile or existingSecret.

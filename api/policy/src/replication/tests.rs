@@ -48,6 +48,16 @@ fn a_release_ranks_above_its_candidates_and_below_later_versions() {
 }
 
 #[test]
+fn versions_rank_above_other_tags() {
+    let rule = parse("mode: copy, from: hub, highest: 100").unwrap();
+    let ranked: Vec<Tag> = "2.0.0 v1.9 1 20270109 4817263 stable latest 9f3a2bc"
+        .split(' ')
+        .map(|name| name.parse().unwrap())
+        .collect();
+    assert_eq!(rule.select_tags(ranked.iter().rev().cloned().collect()).0, ranked);
+}
+
+#[test]
 fn a_prefix_replaces_whole_components() {
     let rule = parse("mode: copy, from: hub, prefix: { source: library/, target: base }").unwrap();
     let local = |name| rule.local_name(name).map(|name| name.to_string());

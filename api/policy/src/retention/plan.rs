@@ -14,8 +14,9 @@ use trow_api_spec::image::attachment::Subject;
 use trow_api_spec::image::contents::{PushInfo, RepositoryContents};
 use trow_raft_state::{StateError, View};
 use trow_raft_types::clock::millis;
-use trow_raft_types::{Digest, Reference, RepoName};
+use trow_raft_types::{Digest, Reference, RepoName, TagPatterns};
 
+use super::immutable::ImmutableTags;
 use super::order::{Sequence, SequencePosition, Timeline};
 use super::{DeleteRule, RetentionPolicy, running};
 use crate::replication::{Mode, ReplicationPolicy};
@@ -65,6 +66,7 @@ struct Planner<'p> {
     repo: &'p RepoName,
     contents: RepositoryContents,
     timeline: Timeline,
+    immutable: TagPatterns,
     /// The wall-clock time in milliseconds since the Unix epoch.
     now: u64,
     grace: Duration,
@@ -78,7 +80,13 @@ struct Planner<'p> {
 ///
 /// # Errors
 /// Fails if the metadata store cannot be read.
-pub fn plan(view: &View, rules: &RetentionPolicy, repo: &RepoName, clock: Clock) -> Result<Plan, StateError> {
+pub fn plan(
+    view: &View,
+    rules: &RetentionPolicy,
+    immutable: &ImmutableTags,
+    repo: &RepoName,
+    clock: Clock,
+) -> Result<Plan, StateError> {
     let mut noticed: BTreeMap<_, _> = view.due_in(repo)?.into_iter().collect();
     let mut due = Vec::new();
     // Until a migration is finished, the repository may lack its newest images, and pulls go to the source as well.
@@ -97,6 +105,7 @@ pub fn plan(view: &View, rules: &RetentionPolicy, repo: &RepoName, clock: Clock)
             repo,
             contents,
             timeline,
+            immutable: immutable.of(repo),
             now,
             grace: clock.grace,
             cluster_time: time,
@@ -146,7 +155,7 @@ impl Planner<'_> {
         Ok(due)
     }
 
-    /// Returns the images that `rule` selects and no `keep` rule protects.
+    /// Returns the images that `rule` selects, and that neither a `keep` rule nor immutability protects.
     fn select(
         &self,
         rules: &RetentionPolicy,
@@ -154,6 +163,7 @@ impl Planner<'_> {
         untagged: &[(Digest, PushInfo)],
     ) -> Result<Vec<Image>, StateError> {
         let tags = self.contents.tags.iter().filter(|(tag, ..)| rule.tags.matches(tag));
+        let tags = tags.filter(|(tag, ..)| !self.immutable.contains(tag));
         let tags = tags.map(|(tag, digest, pushed)| (Some(tag), *digest, *pushed));
         let untagged =
             untagged.iter().filter(|_| rule.untagged).map(|(digest, pushed)| (None, *digest, *pushed));

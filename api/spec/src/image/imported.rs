@@ -80,7 +80,22 @@ fn role(view: &View, repo: &RepoName, digest: &Digest) -> Result<Role, StateErro
     })
 }
 
-/// Returns whether an imported image with this visibility requires a login.
-pub fn requires_login(visibility: Option<Visibility>, has_users: bool) -> bool {
-    visibility.map_or(has_users, |visibility| visibility != Visibility::Public)
+/// Returns who can pull a manifest. One of unknown visibility requires a login, unless it was stored up to the log
+/// index `public_until`, when that was not so.
+///
+/// # Errors
+/// Fails if the metadata store cannot be read.
+pub fn effective_visibility(
+    view: &View,
+    repo: &RepoName,
+    digest: &Digest,
+    public_until: u64,
+) -> Result<Visibility, StateError> {
+    Ok(match visibility(view, repo, digest)? {
+        Some(marked) => marked,
+        None if view.manifest(repo, digest)?.is_some_and(|row| row.index <= public_until) => {
+            Visibility::Public
+        }
+        None => Visibility::Restricted,
+    })
 }

@@ -34,7 +34,9 @@ impl PlannedFault<'_> {
         if self.rng.random() {
             self.testbed.kill(self.node);
         }
-        self.testbed.change_member(self.node, Method::DELETE, "", self.rng.random_range(0..5)).await?;
+        self.testbed
+            .change_member(self.node, Method::DELETE, "?force=true", self.rng.random_range(0..5))
+            .await?;
         Ok((Hold::Removed { comes_back: self.rng.random() }, None))
     }
 
@@ -48,6 +50,15 @@ impl PlannedFault<'_> {
         self.testbed.start(self.node)?;
         Ok((Hold::Starting, None))
     }
+}
+
+/// Starts a removed node, and tells it to rejoin. The previous version does that unasked.
+pub(super) fn rejoin(testbed: &mut Testbed, node: usize) -> Result<()> {
+    let (command, is_old) = (testbed.node(node).command.clone(), testbed.old == Some(node));
+    testbed.node(node).command.extend((!is_old).then(|| "--rejoin".to_owned()));
+    let started = testbed.start(node);
+    testbed.node(node).command = command;
+    started
 }
 
 /// Sends SIGTERM, then SIGKILL after 2 s. Without a quorum, a node would try to hand over for 10 s.

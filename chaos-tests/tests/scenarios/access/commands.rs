@@ -90,7 +90,7 @@ async fn older_commands(fixture: &TestCluster, exported: &str, image: &Image) ->
     part.push(&client, "shop/multi", &part.digest.to_string()).await?;
     client.put_manifest("shop/multi", "v1", INDEX, index(&[(&part, "amd64")])).await?;
     let response = ask(&client, Method::DELETE, &format!("/v2/shop/multi/manifests/{}", part.digest)).await?;
-    ensure!(response.status == 403, "DELETE of a part: {response}");
+    ensure!(response.status == 405, "DELETE of a part: {response}");
     fixture
         .expect_output(1, &format!("delete shop/multi@{}", part.digest), "shop/multi:v1 is immutable")
         .await?;
@@ -200,8 +200,10 @@ async fn a_revocation_names_the_node_that_it_did_not_reach() {
         fixture.cluster.nodes[2].kill();
         let set = format!("access set {}", rules.display());
         for command in ["robot rotate ci --overlap 0s", "robot delete ci", "access log-out", &set] {
-            fixture.expect_output(0, command, "n3 did not confirm").await?;
+            fixture.expect_output(5, command, "n3 did not confirm").await?;
         }
+        ensure!(fixture.json("robot list").await?["robots"] == serde_json::json!([]), "it is not in force");
+        fixture.expect_output(0, "robot create other --expires 1d", "n3 did not confirm").await?;
         fixture.done()
     })
     .await;

@@ -34,8 +34,27 @@ async fn all_conflicts_are_named_before_anything_is_written_and_can_be_skipped()
 
         inside.trow("import stick --skip-conflicts").await?;
         inside.has(&local, "z", "v1").await?;
+        inside.has(&local, "z", "latest").await?;
+        inside.trow("import stick --skip-conflicts --overwrite").await?;
+        inside.has(&local, "z", "v1").await?;
         inside.has(&carried, "z", "latest").await?;
         inside.has(&carried, "a", "v1").await
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_export_from_before_a_rollback_does_not_undo_it() {
+    with_two_sites("air gap, rollback", async |outside, inside| {
+        let (good, withdrawn) = (Image::random(&[1000]), Image::random(&[1000]));
+        for (image, stick) in [(&good, "first"), (&withdrawn, "second"), (&good, "third")] {
+            outside.push(image, "app", "stable").await?;
+            outside.trow(&format!("export app:stable --to {stick}")).await?;
+        }
+        inside.trow("import first").await?;
+        inside.trow("import third").await?;
+        inside.expect_failure("import second", 1, "pass --overwrite").await?;
+        inside.has(&good, "app", "stable").await
     })
     .await;
 }

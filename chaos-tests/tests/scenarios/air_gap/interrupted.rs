@@ -61,9 +61,9 @@ async fn killed_runs_go_on_and_leave_no_tag_without_content() {
         ensure!(report["copied"] == json!({"blobs": 2, "bytes": 2 * SIZE - 1000}), "{report}");
         ensure!(blobs(&stick)? == blobs(&outside.dir.join("whole"))?);
 
-        cut_off(inside, "import stick", LAYERS * SIZE / 2).await?;
+        cut_off(inside, "import stick --overwrite", LAYERS * SIZE / 2).await?;
         inside.has(&old, "app", "latest").await?;
-        goes_on(inside, "import stick").await?;
+        goes_on(inside, "import stick --overwrite").await?;
         inside.has(&new, "app", "latest").await
     })
     .await;

@@ -69,7 +69,7 @@ async fn only_what_the_other_side_lacks_is_carried() {
         let exported = outside.trow("export --all --exclude-blobs inside.txt --to stick").await?;
         ensure!(exported["left_out"] == json!({"blobs": 2, "bytes": 5064}), "{exported}");
         ensure!(blobs(&outside.dir.join("stick"))?.len() == 4, "two manifests and the two new blobs");
-        let imported = inside.trow("import stick").await?;
+        let imported = inside.trow("import stick --overwrite").await?;
         ensure!(imported["copied"] == json!({"blobs": 2, "bytes": 1064}), "{imported}");
         ensure!(imported["tags_set"][0]["previous"] == json!(old.digest), "{imported}");
         inside.has(&old, "archive", "v1").await?;

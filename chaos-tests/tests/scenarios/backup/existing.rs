@@ -1,17 +1,15 @@
 //! What a restore does to the new cluster's own configuration, and what it reports.
 
-use std::process::Stdio;
-
 use anyhow::{Result, ensure};
 use chaos_tests::cluster::Plan;
 use chaos_tests::report::scenario;
-use chaos_tests::require;
 use chaos_tests::test_cluster::{LIMIT, TestCluster, WAIT_LIMIT};
 use chaos_tests::upstream::{Guard, Upstream};
 use chaos_tests::wait::until;
+use reqwest::Method;
 use serde_json::json;
-use tokio::io::AsyncWriteExt as _;
 
+use super::file;
 use crate::replication::rules::{add, with_mock};
 
 const LOCKED: &str = "rules: [{who: [robot+ci], can: [pull], repos: ['**']}]";
@@ -29,21 +27,41 @@ async fn backup_and_locked_cluster(nodes: usize) -> Result<(TestCluster, String,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replaced_policies_are_named_and_the_status_warns_until_they_are_set_again() {
+async fn own_policies_and_accounts_need_a_decision_and_a_policy_is_never_removed() {
     scenario("restore-replaces", LIMIT, async {
         let (old, restore, new) = backup_and_locked_cluster(1).await?;
-        let said = new.expect_exit(0, &restore).await?;
-        for text in [
-            "--keep-existing",
-            "the access policy",
-            "the robot account ci",
-            "Repeat every revocation since 20",
-        ] {
+        let said = new.expect_exit(1, &restore).await?;
+        for text in
+            ["--keep-existing", "--yes", "the access policy", "the robot account ci", "Nothing was changed"]
+        {
             ensure!(said.contains(text), "no {text:?} in: {said}");
         }
-        new.expect_output(0, "cluster status", "had its own access policy").await?;
-        new.set_policy(0, "access", LOCKED).await?;
-        ensure!(new.json("cluster status").await?["warnings"] == json!([]));
+        let report = new.json(&format!("{restore} --yes")).await?;
+        ensure!(report["kept"][0]["name"] == "access" && report["replaced"][0]["name"] == "ci", "{report}");
+        ensure!(new.nodes[0].manifest("shop", "1").await?.status == 401);
+        let robots = new.expect_exit(0, "robot list").await?;
+        ensure!(!robots.contains("robot+ci") && robots.contains("robot+earlier"), "{robots}");
+        old.done()?;
+        new.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_object_that_trow_apply_declared_is_kept_without_a_flag() {
+    scenario("restore-declared", LIMIT, async {
+        let start = || TestCluster::start(Plan::of(1));
+        let (old, new) = tokio::try_join!(start(), start())?;
+        let dir = old.cluster.root().join("backups").display().to_string();
+        old.push("shop", "1").await?;
+        old.set_policy(0, "access", "rules: [{who: [anyone], can: [pull], repos: ['**']}]").await?;
+        old.expect_exit(0, &format!("backup {dir}")).await?;
+        let declaration = new.cluster.root().join("declaration");
+        std::fs::create_dir(&declaration)?;
+        std::fs::write(declaration.join("access.yaml"), format!("version: 1\n{LOCKED}"))?;
+        new.expect_exit(0, &format!("apply {}", declaration.display())).await?;
+        new.expect_exit(0, &format!("restore {dir}")).await?;
+        ensure!(new.nodes[0].manifest("shop", "1").await?.status == 401);
         old.done()?;
         new.done()
     })
@@ -70,28 +88,33 @@ async fn keep_existing_adds_the_clusters_policies_and_accounts_to_the_backups() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_a_terminal_nothing_is_replaced_without_a_yes() {
-    if !require::tools(&["script"]) {
-        return;
-    }
-    scenario("restore-asks", LIMIT, async {
-        let (old, restore, new) = backup_and_locked_cluster(1).await?;
-        for (answer, code, status) in [("\n", 1, 401), ("y\n", 0, 200)] {
-            let mut terminal = tokio::process::Command::new("script");
-            terminal
-                .arg("-qec")
-                .arg(format!("{} {restore}", new.cluster.admin.program.display()))
-                .arg("/dev/null");
-            terminal.env("TROW_SERVER", format!("http://{}", new.cluster.nodes[0].client));
-            terminal.env("TROW_TOKEN_FILE", &new.cluster.admin.token_file);
-            let mut process =
-                terminal.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
-            let mut input = process.stdin.take().expect("a pipe");
-            input.write_all(answer.as_bytes()).await?;
-            let output = process.wait_with_output().await?;
-            let said = String::from_utf8_lossy(&output.stdout);
-            ensure!(output.status.code() == Some(code) && said.contains("Replace them?"), "{said}");
-            ensure!(new.nodes[0].manifest("shop", "1").await?.status == status);
+async fn an_older_backup_is_restored_with_the_revocations_of_the_newest_readable_one() {
+    scenario("restore-revocations", LIMIT, async {
+        let (old, new) = tokio::try_join!(TestCluster::start(Plan::of(1)), TestCluster::start(Plan::of(3)))?;
+        let dir = old.cluster.root().join("backups");
+        let backup = format!("backup {}", dir.display());
+        let mut secrets = Vec::new();
+        for name in ["kept", "deleted", "rotated", "disabled"] {
+            secrets.push((
+                name,
+                old.json(&format!("robot create {name} --expires 1d")).await?["secret"].clone(),
+            ));
+        }
+        old.expect_exit(0, &backup).await?;
+        old.expect_exit(0, "robot delete deleted").await?;
+        old.expect_exit(0, "robot disable disabled").await?;
+        secrets.push(("rotated", old.json("robot rotate rotated --overlap 0s").await?["secret"].clone()));
+        let second = old.json(&backup).await?;
+        let third = old.json(&backup).await?;
+        std::fs::write(file(&dir, &serde_json::from_value(third["metadata"]["digest"].clone())?), "corrupt")?;
+
+        let report = new.json(&format!("restore {} --backup 1 --older-policies", dir.display())).await?;
+        ensure!(report["revocations_from"] == second["name"], "{report}");
+        for ((name, secret), node) in secrets.iter().zip(new.nodes.iter().cycle()) {
+            let request = node.request(Method::GET, "/-/trow/v1/whoami");
+            let response =
+                node.send("whoami", request.basic_auth(format!("robot+{name}"), secret.as_str())).await?;
+            ensure!(response.ok() == (*name == "kept"), "{name}: {response}");
         }
         old.done()?;
         new.done()
@@ -127,7 +150,7 @@ async fn a_policy_that_needs_scanning_is_reported_if_that_is_disabled() {
         old.set_policy(0, "policy", "default: allow\nvulnerabilities: {severity: critical}").await?;
         old.expect_exit(0, &format!("backup {dir}")).await?;
         new.set_policy(0, "policy", "default: deny").await?;
-        new.expect_output(0, &format!("restore {dir}"), "the image policy cannot be enforced").await?;
+        new.expect_output(0, &format!("restore {dir} --yes"), "the image policy cannot be enforced").await?;
         new.expect_output(0, "cluster status", "scanning is disabled").await?;
         old.done()?;
         new.done()

@@ -58,7 +58,7 @@ async fn interrupted() -> Result<()> {
     new.expect_output(1, "policy test nginx", "denied").await?;
     new.expect_exit(0, "restore --cancel").await?;
     new.expect_exit(0, "cache pin nginx:1").await?;
-    new.expect_output(0, &restore, "is restored").await?;
+    new.expect_output(0, &format!("{restore} --yes"), "is restored").await?;
     new.pulls("shop", "big", &big).await?;
     new.push("other", "1").await?;
     old.done()?;

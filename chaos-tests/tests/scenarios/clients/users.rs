@@ -231,6 +231,13 @@ async fn run(setup: Setup) -> Result<()> {
     cluster.start_all().await?;
 
     let dir = cluster.root().to_owned();
+    if setup == Setup::AnybodyPulls {
+        let (file, all) = (dir.join("access.yaml").display().to_string(), "repos: ['**']");
+        let rules = format!("{{who: [anyone], can: [pull], {all}}}, {{who: [users], can: [push], {all}}}");
+        std::fs::write(&file, format!("version: 1\nrules: [{rules}]"))?;
+        let (code, _, error) = cluster.admin.run(&cluster.nodes[0].client, &["access", "set", &file]).await?;
+        anyhow::ensure!(code == 0, "trow access set: {error}");
+    }
     let (layout, _) = Layout::multi(&dir.join("layout"), "multi")?;
     let (layer, archive) = (dir.join("layer"), dir.join("layout.tar"));
     std::fs::copy(layout.file(&layout.layer(Content::random(10_000))?.digest), &layer)?;

@@ -275,6 +275,9 @@ impl Writer<'_> {
     pub async fn delete_manifest(&self, model: &mut Model, repo: u8, manifest: u8) -> Result<()> {
         let path = format!("/v2/{}/manifests/{}", self.content.repo(repo), self.content.digest(manifest));
         let response = self.delete(&path, Condition::None).await?;
+        if model.repo(repo).lists(manifest) {
+            return expect(&response, 405, Some("UNSUPPORTED"));
+        }
         if model.change(repo).manifests.remove(&manifest).is_none() {
             return expect(&response, 404, Some("MANIFEST_UNKNOWN"));
         }

@@ -30,6 +30,12 @@ impl Repo {
         self.manifests.keys().any(|manifest| content::blobs(*manifest).contains(&blob))
     }
 
+    /// Returns whether the manifest exists, and an index lists it.
+    pub fn lists(&self, manifest: u8) -> bool {
+        self.manifests.contains_key(&manifest)
+            && self.manifests.keys().any(|index| content::children(*index).contains(&manifest))
+    }
+
     /// The manifests whose subject is `subject`.
     pub fn referrers(&self, subject: u8) -> impl Iterator<Item = u8> {
         let all = self.manifests.keys().copied();

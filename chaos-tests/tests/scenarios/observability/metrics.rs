@@ -364,6 +364,17 @@ async fn issuer_comes_back(watch: &mut Watch) -> Result<()> {
     issuer.people(|people| people.put("alice", &["a"]));
     let mut alice = UserAgent::logged_in(&console, "alice").await?;
     alice.post_for("teams/team-a?do=create", "name=ci&can=pull&repos=team-a/app", "trow_robot_").await?;
+    // A secret is reported once it has less than 14 days left.
+    for command in ["create soon --can pull --repos team-a/app", "rotate robot+team-a+soon"] {
+        let (line, earliest) = (
+            format!("robot {command} --expires 1209603s"),
+            std::time::UNIX_EPOCH.elapsed()?.as_secs_f64() + 1_209_602.0,
+        );
+        let (code, _, said) =
+            cluster.admin.run(&cluster.nodes[0].client, &Vec::from_iter(line.split(' '))).await?;
+        ensure!(code == 0, "{said}");
+        watch.until("trow_scoped_robot_expiry_timestamp_seconds", "", |end| end > earliest).await?;
+    }
     issuer.set_behaviour(Behaviour::Down);
     watch.until("trow_sso_rechecks_failing", "", |users| users > 0.0).await?;
     cluster.done();

@@ -10,7 +10,7 @@ use chaos_tests::clock;
 use chaos_tests::cluster::{Cluster, Plan};
 use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::report::scenario;
-use chaos_tests::upstream::{Effect, Rule, Upstream};
+use chaos_tests::upstream::{Effect, Guard, Rule, Upstream};
 use chaos_tests::wait::until_strict;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, SigningKey as _};
 use serde_json::{Value, json};
@@ -118,14 +118,42 @@ async fn the_check_passes_only_with_a_current_list_and_every_blob_of_the_platfor
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_check_fails_until_anonymous_hosts_can_pull_an_image_that_was_cached_as_private() {
+    scenario("cache check of private images", SCENARIO_LIMIT, async {
+        let dir = tempfile::tempdir()?;
+        let auth = dir.path().join("auth.json");
+        std::fs::write(
+            &auth,
+            json!({ "auths": { "docker.io": { "username": "robot", "password": "secret" } } }).to_string(),
+        )?;
+        let (cache, api) = start(3, &format!("upstream.auth_file = {auth:?}\n")).await?;
+        cache.upstream.guard(Some(Guard::Basic { user: "robot".to_owned(), password: "secret".to_owned() }));
+        release(&cache, REPO);
+        run_pod(&api, "web", "app:1");
+        cache.until_prints("warm --running", 1, &["grant the Kubernetes nodes"]).await?;
+        cache.until_prints("cache check", 1, &["1 of 1", "requires a login"]).await?;
+
+        cache.upstream.guard(None);
+        cache.until_prints("warm --running", 0, &["complete: 1 of 1"]).await?;
+        cache.cluster.done();
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn continuous_warming_fetches_new_workloads_but_not_purged_images() {
     scenario("warm_running", SCENARIO_LIMIT, async {
-        let (cache, api) = start(3, "cache.warm_running = true\nauth.anonymous_pull = false\n").await?;
+        let (cache, api) = start(
+            3,
+            "cache.warm_running = true\ncache.check_as = \"robot+nodes\"\nauth.anonymous_pull = false\n",
+        )
+        .await?;
         let (app, _) = (release(&cache, REPO).1, release(&cache, "team/job").1);
         run_pod(&api, "web", "app:1");
-        cache
-            .until_prints("cache check", 0, &["complete: 1 of 1", "only if the Kubernetes nodes log in"])
-            .await?;
+        cache.until_prints("cache check", 1, &["robot+nodes does not exist"]).await?;
+        cache.until_prints("robot create nodes --expires 1d", 0, &[]).await?;
+        cache.until_prints("cache check", 0, &["complete: 1 of 1"]).await?;
         cache.until_prints("cache purge app:1", 0, &[]).await?;
 
         schedule(&api, "report", "team/job:1");

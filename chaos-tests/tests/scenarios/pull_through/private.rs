@@ -33,10 +33,10 @@ async fn run() -> Result<()> {
     let image = Image::random(&[200_000, 3000]);
     hub.add(REPO, "v1", &image);
     open.add(REPO, "v1", &image);
-    let realm = format!("http://{}{}", hub.address, Guard::REALM);
-    hub.guard(Some(Guard::Bearer { realm, user: Some(("robot".to_owned(), "secret".to_owned())) }));
     let dir = tempfile::tempdir()?;
     let config = with_a_login(dir.path(), &open, &hub)?;
+    let realm = format!("http://{}{}", hub.address, Guard::REALM);
+    hub.guard(Some(Guard::Bearer { realm, user: Some(("robot".to_owned(), "secret".to_owned())) }));
     let mut cluster = Cluster::start(Plan::of(3).config(&format!("{KEEPS}{config}"))).await?;
     let clients = cluster.clients();
     let paths = |host: &str| {
@@ -80,8 +80,9 @@ async fn run() -> Result<()> {
     Ok(())
 }
 
-/// Returns settings with `hub` as docker.io with credentials, `open` as open.example, and the user alice.
+/// Makes `hub` require credentials. Returns settings with it as docker.io, `open` as open.example, and the user alice.
 pub fn with_a_login(dir: &Path, open: &Upstream, hub: &Upstream) -> Result<String> {
+    hub.guard(Some(Guard::Basic { user: "robot".to_owned(), password: "secret".to_owned() }));
     let file = |name: &str, text: &str| -> Result<String> {
         let path = dir.join(name);
         std::fs::write(&path, text)?;
@@ -103,7 +104,6 @@ async fn attack() -> Result<()> {
     let (hub, mut evil) = (Upstream::start().await?, Upstream::start().await?);
     let (image, nowhere) = (Image::random(&[300_000, 3000]), Image::random(&[300_000, 3000]));
     hub.add(REPO, "v1", &image);
-    hub.guard(Some(Guard::Basic { user: "robot".to_owned(), password: "secret".to_owned() }));
     for listed in [&image, &nowhere] {
         evil.add_manifest(REPO, None, listed.manifest.clone());
     }

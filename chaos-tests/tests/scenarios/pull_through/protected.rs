@@ -32,6 +32,27 @@ async fn a_pinned_image_has_two_replicas_again_after_a_drain() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drain_of_both_nodes_with_a_pinned_blob_ends_only_once_the_third_has_it() {
+    through_three_nodes("drained replicas", "", async |cache| {
+        let image = Image::random(&[1000; 40]);
+        cache.upstream.add(REPO, "1", &image);
+        cache.until_prints("warm app:1", 0, &[]).await?;
+        cache.until_prints("cache pin app:1", 0, &[]).await?;
+        let has = |nodes, count| image.blobs.iter().all(|(blob, _)| holders(nodes, blob).len() >= count);
+        let nodes = &cache.cluster.nodes;
+        until_strict("each blob has two replicas", LIMIT, async || Ok(has(nodes, 2))).await?;
+        ensure!(!has(&nodes[..1], 1), "n1 has every blob already");
+        tokio::try_join!(
+            cache.until_prints("cluster drain n2 --timeout 90s", 0, &[]),
+            cache.until_prints("cluster drain n3 --timeout 90s", 0, &[])
+        )?;
+        ensure!(has(&nodes[..1], 1), "a pinned blob has left with the drained nodes");
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_settles_while_a_cached_image_shares_its_layers_with_a_pushed_one() {
     through_three_nodes("shared layers", "[replication]\nfactor = 2\n", async |cache| {
         let (client, image) = (cache.clients().remove(0), Image::random(&[1000; 30]));

@@ -117,7 +117,7 @@ async fn signatures_in_another_repository_are_restored_unless_they_were_revoked_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn deleting_a_platform_warns_about_the_index_that_lists_it() {
+async fn deleting_a_platform_that_an_index_lists_needs_force() {
     scenario("undo-platform", LIMIT, async {
         let fixture = TestCluster::start(Plan::of(1)).await?;
         let image = fixture.push("shop", "amd64").await?;
@@ -126,8 +126,9 @@ async fn deleting_a_platform_warns_about_the_index_that_lists_it() {
         ensure!(fixture.nodes[0].put_manifest("shop", "1", INDEX, index.into()).await?.status == 201);
         ensure!(!fixture.expect_exit(0, "delete shop:amd64").await?.contains("warning"));
         fixture
-            .expect_output(0, &format!("delete shop@{}", image.digest), "warning: shop:1 lists this manifest")
+            .expect_output(1, &format!("delete shop@{}", image.digest), "(shop:1) lists this manifest")
             .await?;
+        fixture.expect_exit(0, &format!("delete shop@{} --force", image.digest)).await?;
         fixture.done()
     })
     .await;

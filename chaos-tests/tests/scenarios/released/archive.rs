@@ -1,4 +1,4 @@
-//! Fixtures with the data directories of released versions: an archive, and the record of its content.
+//! Fixtures with the data directories and backups of released versions: an archive, and the record of its content.
 //!
 //! Files that a node can recreate are omitted. The keys in these directories are only for tests.
 
@@ -42,8 +42,9 @@ fn tar(arguments: &[&str], archive: &Path, root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Packs the directories of a stopped cluster into `target/fixture`, from where `cargo xtask generate fixture` copies them.
-pub fn pack(cluster: &Cluster, name: &str, record: &Record) -> Result<()> {
+/// Packs `dir` into `target/fixture`, from where `cargo xtask generate fixture` copies it. It is the root of a stopped
+/// cluster, or a backup.
+pub fn pack(dir: &Path, name: &str, record: &Record) -> Result<()> {
     let folder = chaos_tests::report::target_dir().join("fixture");
     std::fs::create_dir_all(&folder)?;
     let options = [
@@ -58,20 +59,25 @@ pub fn pack(cluster: &Cluster, name: &str, record: &Record) -> Result<()> {
         "--exclude=./*.log",
         "--exclude=./trow.toml",
     ];
-    tar(&options, &folder.join(format!("{name}.tar.gz")), cluster.root())?;
+    tar(&options, &folder.join(format!("{name}.tar.gz")), dir)?;
     std::fs::write(folder.join(format!("{name}.json")), serde_json::to_string_pretty(record)? + "\n")?;
     Ok(())
 }
 
 /// Extracts a fixture into the directories of a cluster that has not started, and returns its expected contents.
 pub fn unpack(cluster: &Cluster, release: &str, name: &str) -> Result<Record> {
-    let folder = folder().join(release);
     let made = cluster.root().join("cluster");
     if made.exists() {
         std::fs::remove_dir_all(made)?;
     }
+    extract(cluster.root(), release, name)
+}
+
+/// Extracts a fixture into `dir`, and returns its expected contents.
+pub fn extract(dir: &Path, release: &str, name: &str) -> Result<Record> {
+    let folder = folder().join(release);
     let options = ["--extract", "--gzip", "--no-same-owner"];
-    tar(&options, &folder.join(format!("{name}.tar.gz")), cluster.root())?;
+    tar(&options, &folder.join(format!("{name}.tar.gz")), dir)?;
     let record = std::fs::read_to_string(folder.join(format!("{name}.json")))?;
     Ok(serde_json::from_str(&record)?)
 }

@@ -79,10 +79,11 @@ async fn written(nodes: usize, released: &Path, fixture: Option<&str>) -> Result
     if nodes == 1 {
         alone(&mut cluster)?;
     }
-    let record = write::everything(&mut cluster, &upstream).await?;
-    std::fs::write(cluster.root().join("trow.toml"), write::offline() + scan::settings(released)?)?;
+    let record = write::everything(&mut cluster, &upstream, fixture == Some("three")).await?;
+    let settings = format!("auth.anonymous_push = true\n{}{}", write::offline(), scan::settings(released)?);
+    std::fs::write(cluster.root().join("trow.toml"), settings)?;
     if let Some(name) = fixture {
-        archive::pack(&cluster, name, &record)?;
+        archive::pack(cluster.root(), name, &record)?;
     }
     Ok((cluster, record))
 }

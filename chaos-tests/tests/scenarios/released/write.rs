@@ -37,7 +37,8 @@ pub fn offline() -> String {
 }
 
 /// Writes all fixture data, and stops the nodes. Of three nodes, one misses the last push, and one stops gracefully.
-pub async fn everything(cluster: &mut Cluster, upstream: &Upstream) -> Result<Record> {
+/// With `packs_backup`, a backup from before that push becomes a fixture.
+pub async fn everything(cluster: &mut Cluster, upstream: &Upstream, packs_backup: bool) -> Result<Record> {
     cluster.start_all().await?;
     let token = std::fs::read_to_string(&cluster.admin.token_file)?.trim().to_owned();
     let mut writer = Writer::new(cluster.clients(), token, now()?);
@@ -57,6 +58,9 @@ pub async fn everything(cluster: &mut Cluster, upstream: &Upstream) -> Result<Re
     writer.migration_progress().await?;
     writer.lists(cluster).await?;
     writer.record.read_back(cluster).await.context("before the end")?;
+    if packs_backup {
+        super::backup::pack(cluster, &writer.record).await?;
+    }
 
     if last > 0 {
         cluster.nodes[last].kill();

@@ -130,7 +130,11 @@ async fn a_tag_that_another_trow_rejects_fails_alone_and_nothing_is_deleted_ther
         let command = format!("replication verify move --file {}", preview.display());
         fixture.expect_output(1, &command, "0 broken at source, 0 unsupported, 0 failed").await?;
         set_rule(&fixture, "").await?;
-        let rule = next_pass(&fixture).await?;
+        ensure!(next_pass(&fixture).await?["failed"] == 2, "the first pass has overwritten a tag");
+        fixture.expect_exit(1, "replication approve move").await?;
+        fixture.expect_exit(0, "replication approve move app:latest").await?;
+        fixture.expect_exit(0, "replication approve move app:v1").await?;
+        let rule = fixture.until_idle().await?;
         ensure!(rule["failed"] == 1 && rule["failures"].to_string().contains("immutable") && rule["caught_up_at"].is_null(), "{rule}");
         ensure!(fixture.findings(1).await? == ["app:v1 missing"]);
         partner.pulls("app", "v1", &theirs).await?;
@@ -173,18 +177,23 @@ async fn a_new_leader_repairs_missing_parts_but_keeps_what_others_have_pushed_to
 
         let countersigned = Image::of([&signature.blobs[..], &Image::random(&[100]).blobs[1..]].concat());
         countersigned.push(&partner.nodes[0], "app", &signature_tag).await?;
-        let (newer, there) = (partner.push("app", "v2").await?, &partner.nodes[0]);
-        let delete = there.request(reqwest::Method::DELETE, &format!("/v2/app/manifests/{}", child.digest));
-        ensure!(there.send("DELETE", delete).await?.status == 202);
+        let newer = partner.push("app", "v2").await?;
+        partner.expect_exit(0, &format!("delete app@{} --force", child.digest)).await?;
         fixture.cluster.nodes[0].kill();
         fixture.cluster.start_all().await?;
         let rule = fixture.until_rule(WAIT_LIMIT, |rule| rule["failed"] == 1 && rule["waiting"] == 0).await?;
-        ensure!(rule["failures"].to_string().contains("has moved at the remote"), "{rule}");
+        ensure!(rule["failures"].to_string().contains("did not push"), "{rule}");
         partner.pulls("app", "v2", &newer).await?;
         partner.pulls("app", &child.digest.to_string(), &child).await?;
 
+        set_rule(&fixture, "tags: ['v*', other]").await?;
         next_pass(&fixture).await?;
-        partner.pulls("app", "v2", &own).await?;
+        partner.pulls("app", "v2", &newer).await?;
+        fixture.expect_exit(0, "replication approve move app:v2").await?;
+        until("the approved tag is pushed", WAIT_LIMIT, async || {
+            partner.pulls("app", "v2", &own).await.map(|()| true)
+        })
+        .await?;
         partner.pulls("app", &signature_tag, &countersigned).await?;
         ensure!(fixture.findings(0).await?.is_empty());
         partner.done()?;
@@ -303,8 +312,11 @@ async fn neither_a_failed_tag_nor_one_404_makes_a_rule_overwrite_what_others_hav
         until("the image is pushed", WAIT_LIMIT, is_tried).await?;
         fixture.until_rule(WAIT_LIMIT, |rule| rule["failed"] == 2 && rule["waiting"] == 0).await?;
         partner.pulls("app", "latest", &newer).await?;
-        next_pass(&fixture).await?;
-        partner.pulls("app", "latest", &own).await?;
+        fixture.expect_exit(0, "replication approve move app:latest").await?;
+        until("the approved tag is pushed", WAIT_LIMIT, async || {
+            partner.pulls("app", "latest", &own).await.map(|()| true)
+        })
+        .await?;
         partner.done()?;
         fixture.done()
     })
@@ -341,11 +353,54 @@ async fn a_copy_is_not_pushed_back_over_its_source() {
         partner.pulls("base", "patched", &own).await?;
 
         // A rollback is no copy.
-        for image in [&own, &old] {
-            image.push(&fixture.nodes[0], "base", "latest").await?;
-            next_pass(&fixture).await?;
-            partner.pulls("base", "latest", image).await?;
+        own.push(&fixture.nodes[0], "base", "latest").await?;
+        fixture.expect_exit(0, "replication approve move base:latest").await?;
+        until("the approved tag is pushed", WAIT_LIMIT, async || {
+            partner.pulls("base", "latest", &own).await.map(|()| true)
+        })
+        .await?;
+        old.push(&fixture.nodes[0], "base", "latest").await?;
+        next_pass(&fixture).await?;
+        partner.pulls("base", "latest", &old).await?;
+        partner.done()?;
+        fixture.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_the_remote_has_expired_is_reported_and_pushed_again_only_on_request() {
+    scenario("replication-push-expired", LIMIT, async {
+        let partner = TestCluster::start(Plan::of(1)).await?;
+        let mut fixture =
+            TestCluster::start(Plan::of(1).config(&remote(&partner.cluster.nodes[0].client))).await?;
+        let (first, second) = (fixture.push("app", "v1").await?, fixture.push("app", "v2").await?);
+        let unselected = fixture.push("app", "beta").await?;
+        set_rule(&fixture, "tags: ['v*']").await?;
+        fixture.until_rule(WAIT_LIMIT, |rule| rule["caught_up_at"].is_string()).await?;
+        for image in [&first, &second] {
+            partner.expect_exit(0, &format!("delete app@{}", image.digest)).await?;
         }
+
+        fixture.cluster.nodes[0].kill();
+        fixture.cluster.start_all().await?;
+        let attachment = referrer(&first)?;
+        attachment.push(&fixture.nodes[0], "app", &attachment.digest.to_string()).await?;
+        set_rule(&fixture, "").await?;
+        let rule = fixture.until_idle().await?;
+        ensure!(rule["failed"] == 0 && rule["warnings"].to_string().contains("app:v1, app:v2"), "{rule}");
+        partner.pulls("app", "beta", &unselected).await?;
+        partner.lacks("app", &first.digest.to_string()).await?;
+
+        fixture.expect_exit(0, "replication approve move app:v2").await?;
+        until("the approved tag is pushed", WAIT_LIMIT, async || {
+            partner.pulls("app", "v2", &second).await.map(|()| true)
+        })
+        .await?;
+        partner.lacks("app", "v1").await?;
+        ensure!(next_pass(&fixture).await?["warnings"] == serde_json::json!([]));
+        partner.pulls("app", "v1", &first).await?;
+        partner.pulls("app", &attachment.digest.to_string(), &attachment).await?;
         partner.done()?;
         fixture.done()
     })

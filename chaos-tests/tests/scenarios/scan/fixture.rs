@@ -79,7 +79,10 @@ impl Registry {
     pub async fn import(&self, artifact: &chaos_tests::scan::Artifact, name: &str) -> Result<()> {
         let dir = tempfile::tempdir()?;
         artifact.write_layout(dir.path(), name)?;
-        self.fixture.expect_exit(0, &format!("import {} --upstream", dir.path().display())).await.map(drop)
+        self.fixture
+            .expect_exit(0, &format!("import {} --upstream --overwrite", dir.path().display()))
+            .await
+            .map(drop)
     }
 
     /// Waits until a search finds this many images.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use chaos_tests::fault_proxy::Fault;
-use chaos_tests::image::MANIFEST;
+use chaos_tests::image::{Image, MANIFEST};
 use chaos_tests::report::scenario;
 use chaos_tests::test_cluster::{LIMIT, WAIT_LIMIT};
 use chaos_tests::wait::until;
@@ -133,6 +133,31 @@ async fn the_lag_waits_for_the_deletion_of_an_image_whose_tag_moves_during_the_p
         paris.link.inject(Fault::Delay(Duration::from_secs(1)), "shared?", usize::MAX);
         berlin.catch_up("follow").await?;
         berlin.lacks("web", &old.digest.to_string()).await?;
+        done([paris, berlin])
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_lag_waits_for_a_deletion_that_is_deferred_a_second_time() {
+    scenario("secondary-deferred-twice", LIMIT, async {
+        let (_network, [paris, berlin]) = Network::with_sites([1, 1], "").await?;
+        paris.push("web", "old").await?;
+        berlin.follow("every: 1h").await?;
+        // The first pass keeps `old`, because it is the repository's only tag.
+        paris.expect_exit(0, "delete web:old").await?;
+        let deleted_at = trow_raft_types::clock::now();
+        let (first, second) = (Image::random(&[100]), Image::random(&[100]));
+        first.push(&paris.nodes[0], "web", &first.digest.to_string()).await?;
+        let manifest = |image: &Image| format!("/manifests/{}", image.digest);
+        paris.link.inject(Fault::Delay(Duration::from_secs(3)), &manifest(&first), 1);
+        berlin.expect_exit(0, "replication run follow").await?;
+        until("the copy has begun", WAIT_LIMIT, async || Ok(paris.link.is_healed())).await?;
+        // The next pass starts once that image has arrived, and keeps `old` for the same reason.
+        paris.link.inject(Fault::Delay(Duration::from_secs(3)), &manifest(&second), 1);
+        second.push(&paris.nodes[0], "web", &second.digest.to_string()).await?;
+        berlin.until_status("follow", |rule| caught_up_to(rule) >= Some(deleted_at)).await?;
+        berlin.lacks("web", "old").await?;
         done([paris, berlin])
     })
     .await;

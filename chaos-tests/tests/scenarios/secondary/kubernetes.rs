@@ -83,9 +83,17 @@ async fn an_account_that_the_chart_has_deleted_does_not_return_as_a_copy() {
         declare(0, &[REPLICA, CI]).await?;
         declare(1, &[REPLICA, CI]).await?;
         berlin.follow("").await?;
-        for _ in 0..2 {
-            declare(1, &[REPLICA, CI]).await?;
+        for round in 0..2 {
+            if round == 1 {
+                sync(&apis[1], &[REPLICA, CI], REPLICATE, "");
+                let is_rejected =
+                    async || Ok(berlin.warnings("declaration_skipped").await?.contains("robot/ci@"));
+                until("the status asks for a confirmation", WAIT_LIMIT, is_rejected).await?;
+                ensure!(!pulls(&berlin, &secret("ci")).await?, "a rollback has revived the secret");
+            }
             declare(1, &[REPLICA]).await?;
+            let is_pruned = async || Ok(!berlin.expect_exit(0, "robot list").await?.contains("robot+ci"));
+            until("the account is pruned", WAIT_LIMIT, is_pruned).await?;
             let warnings = berlin.catch_up("follow").await?["warnings"].to_string();
             ensure!(warnings.contains("robot+ci was removed from this site's values"), "{warnings}");
             ensure!(!pulls(&berlin, &secret("ci")).await?);

@@ -121,6 +121,8 @@ async fn after_a_disaster_both_sites_keep_their_pushes_and_the_promoted_site_its
             }
             a.lacks(&repo, "deleted").await?;
             if round == 0 {
+                // The promotion has asked for this, and the other site still rejects the secret.
+                b.expect_exit(0, "robot delete leaked0").await?;
                 for tag in tags {
                     b.push("app1", tag).await?;
                 }

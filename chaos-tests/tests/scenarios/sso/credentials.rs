@@ -24,8 +24,9 @@ async fn the_status_warns_until_the_secrets_that_a_blocked_or_suspended_user_rec
         run(&ann, "robot create ci --can pull --repos team-a/app").await?;
         ensure!(registry.warning(EXPOSED).await?.is_none());
 
-        for command in ["show", "block"] {
-            let output = registry.fixture.expect_exit(0, &format!("sso {command} root@example.com")).await?;
+        for (command, code) in [("show", 0), ("block", 1)] {
+            let output =
+                registry.fixture.expect_exit(code, &format!("sso {command} root@example.com")).await?;
             let named = ["created", "rotated", "other"].map(|name| output.contains(&format!("robot+{name}")));
             ensure!(named == [true, true, false], "{output}");
         }

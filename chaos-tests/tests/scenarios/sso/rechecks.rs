@@ -216,7 +216,7 @@ async fn a_block_covers_every_name_of_a_person_and_an_unverified_address_suspend
         registry.fixture.expect_output(0, "sso show new@example.com", "robot+team-a+ci").await?;
         registry
             .fixture
-            .expect_output(0, "sso block ann@example.com", "also blocked corp:new@example.com")
+            .expect_output(1, "sso block ann@example.com", "also blocked corp:new@example.com")
             .await?;
         registry.pull(("x", &login), APP, 401).await?;
         ensure!(is_blocked().await?);

@@ -66,7 +66,7 @@ async fn rechecks_continue_after_a_recovery() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_warns_about_users_who_cannot_be_rechecked_until_they_are_expired() {
+async fn after_a_restore_no_token_works_before_its_user_logs_in_again() {
     scenario("sso-unchecked", LIMIT, async {
         let (mut registry, mut new) =
             tokio::try_join!(Registry::start(1, ""), TestCluster::start(Plan::of(1)))?;
@@ -78,18 +78,11 @@ async fn a_restore_warns_about_users_who_cannot_be_rechecked_until_they_are_expi
         let backups = registry.dir.path().join("backups");
         registry.fixture.expect_exit(0, &format!("backup {}", backups.display())).await?;
 
-        new.expect_output(0, &format!("restore {}", backups.display()), "trow sso expire --unchecked")
-            .await?;
+        new.expect_exit(0, &format!("restore {}", backups.display())).await?;
         new.cluster.healthy(WAIT_LIMIT).await?;
         std::mem::replace(&mut registry.fixture, new).done()?;
-        registry.until_warning("sso_users_unchecked", Some("1 single sign-on user")).await?;
-        registry.until_metric("trow_sso_users_unchecked", 1).await?;
-        registry.pull(("x", &pat), APP, 200).await?;
-
-        registry.fixture.expect_output(0, "sso expire --unchecked", "corp:ann@example.com").await?;
         registry.pull(("x", &pat), APP, 401).await?;
         ensure!(registry.warning("sso_users_unchecked").await?.is_none());
-        registry.fixture.expect_exit(0, "sso expire bob@example.com").await?;
         registry.until_warning("robot_secrets_unchecked", Some("robot+team-b+ci")).await?;
         registry.fixture.done()
     })

@@ -103,15 +103,13 @@ async fn a_restore_into_a_new_cluster_replaces_every_key_and_keeps_the_accounts(
         std::mem::replace(&mut registry.fixture, new).done()?;
         for (user, password, status) in [
             ("robot+team-b+ci", &*robot, 200),
-            ("x", &pat, 200),
+            ("x", &pat, 401),
             ("x", &login, 401),
             ("admin", &leaked, 401),
             ("admin", NEW_TOKEN, 401),
         ] {
             registry.pull((user, password), SECRET, status).await?;
         }
-        registry.fixture.expect_exit(0, "sso expire --unchecked").await?;
-        registry.pull(("x", &pat), SECRET, 401).await?;
         registry.fixture.done()
     })
     .await;

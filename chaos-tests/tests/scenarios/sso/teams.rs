@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use chaos_tests::image::Image;
 use chaos_tests::report::scenario;
 use chaos_tests::test_cluster::{LIMIT, WAIT_LIMIT};
-use chaos_tests::upstream::Upstream;
+use chaos_tests::upstream::{Guard, Upstream};
 use chaos_tests::wait::until;
 use futures::future::join_all;
 use reqwest::Method;
@@ -117,7 +117,7 @@ async fn departures() -> Result<()> {
     })
     .await?;
     registry.fixture.expect_output(0, "sso show alice@example.com", CI).await?;
-    registry.fixture.expect_output(0, "sso block alice@example.com", CI).await?;
+    registry.fixture.expect_output(1, "sso block alice@example.com", CI).await?;
     registry.pull((CI, &secret), APP, 200).await?;
     let rotate = format!("teams/team-a?do=rotate&account={}", CI.replace('+', "%2B"));
     ann.post_for(&rotate, "overlap=24h", "trow_robot_").await?;
@@ -174,6 +174,7 @@ async fn outside_its_patterns_a_token_or_an_account_cannot_pull_from_a_private_u
         let (upstream, dir) = (Upstream::start().await?, tempfile::tempdir()?);
         let image = Image::random(&[100]);
         upstream.add("a/b", "v1", &image);
+        upstream.guard(Some(Guard::Basic { user: "u".into(), password: "p".into() }));
         // This repository lists the same layers, but does not have them.
         upstream.add_manifest("a/other", Some("v1"), image.manifest.clone());
         let logins = dir.path().join("config.json");
@@ -181,6 +182,9 @@ async fn outside_its_patterns_a_token_or_an_account_cannot_pull_from_a_private_u
         let registry =
             Registry::start(1, &format!("upstream.auth_file = {logins:?}\n{}", upstream.settings("quay.io")))
                 .await?;
+        registry
+            .set(&(registry.policy() + "  - { who: [group:team-a], can: [pull], repos: [f/**] }\n"))
+            .await?;
         let (alice, _) = registry.cli("alice").await?;
         for (user, arguments, status) in [
             ("x", "token create wide", 200),
@@ -241,6 +245,37 @@ async fn a_rule_lets_scoped_accounts_pull_shared_images_while_their_scope_is_man
             .fixture
             .expect_output(1, &format!("access test {CI} pull base/os"), "the account's scope")
             .await?;
+        registry.fixture.done()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_block_disables_the_received_secrets_that_can_do_more_than_pull() {
+    scenario("sso-block-robots", LIMIT, async {
+        let registry = Registry::start(3, "").await?;
+        let rules = "  - { who: [robot+deploy], cluster: [admin] }\n  - { who: [robot+nodes], can: [pull], repos: [team-a/**] }\n";
+        registry.set(&(registry.policy() + rules)).await?;
+        let ((root, _), (ann, _)) = (registry.cli("root").await?, registry.cli("ann").await?);
+        let deploy = run(&root, "robot create deploy --expires never").await?;
+        let nodes = run(&root, "robot create nodes --expires never").await?;
+        let earlier = run(&root, "robot create ci --can push --repos team-a/app").await?;
+        let anns = run(&ann, "robot rotate ci").await?;
+
+        let planned = registry.fixture.json("sso block root@example.com --dry-run").await?;
+        ensure!(planned["disabled_robots"] == serde_json::json!(["robot+deploy", CI]), "{planned}");
+        registry.pull(("robot+deploy", &deploy), APP, 200).await?;
+        ensure!(registry.state("root").await? == "active");
+
+        registry.fixture.expect_output(1, "sso block root@example.com", "robot+nodes").await?;
+        ensure!(registry.state("root").await? == "blocked");
+        for (account, secret, status) in
+            [("robot+deploy", &deploy, 401), (CI, &earlier, 401), (CI, &anns, 200), ("robot+nodes", &nodes, 200)]
+        {
+            registry.pull((account, secret), APP, status).await?;
+        }
+        registry.fixture.expect_exit(0, "robot rotate nodes --overlap 0s").await?;
+        registry.fixture.expect_exit(0, "sso block root@example.com").await?;
         registry.fixture.done()
     })
     .await;

@@ -89,7 +89,7 @@ async fn limits() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_survive_a_restore_and_no_file_contains_a_secret() {
+async fn accounts_survive_a_restore_and_no_file_contains_a_secret() {
     scenario("sso-secrets", LIMIT, secrets()).await;
 }
 
@@ -129,11 +129,11 @@ async fn secrets() -> Result<()> {
     new.expect_exit(0, &format!("restore {}", backups.display())).await?;
     new.cluster.healthy(WAIT_LIMIT).await?;
     std::mem::replace(&mut old.fixture, new).done()?;
-    for credentials in accounts {
-        old.pull(credentials, "team-a/app", 200).await?;
+    for (credentials, status) in accounts.into_iter().zip([401, 200]) {
+        old.pull(credentials, "team-a/app", status).await?;
     }
     old.pull(("x", &login), "team-a/app", 401).await?;
-    ensure!(old.fixture.json("sso show alice@example.com").await?["rechecked"] == false);
+    ensure!(old.state("alice").await? == "expired");
     old.fixture.done()
 }
 

@@ -101,6 +101,7 @@ data:
       join = ["trow-peers:5001"]
       level_delay = "24h"
       peer_listen = "0.0.0.0:5001"
+      rejoin = true
 
     [ops]
       listen = "0.0.0.0:5002"
@@ -330,6 +331,7 @@ spec:
             join = ["trow-peers:5001"]
             level_delay = "24h"
             peer_listen = "0.0.0.0:5001"
+            rejoin = true
           [ops]
             listen = "0.0.0.0:5002"
           [server]
@@ -535,7 +537,7 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 3
-      # Exit code 4 is an incomplete backup: the cluster has lost blobs, which a retry cannot change.
+      # Exit code 4 is an incomplete backup: the cluster has lost blobs or platforms, which a retry cannot change.
       podFailurePolicy:
         rules:
           - action: FailJob
@@ -869,6 +871,7 @@ spec:
             join = ["trow-peers:5001"]
             level_delay = "24h"
             peer_listen = "0.0.0.0:5001"
+            rejoin = true
           [ops]
             listen = "0.0.0.0:5002"
           [server]

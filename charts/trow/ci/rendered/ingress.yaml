@@ -54,7 +54,7 @@ data:
   trow.toml: |
     [auth]
       anonymous_pull = true
-      extra_realms = ["https://paris.registry.example.com/v2/token"]
+      extra_realms = ["https://registry.example.com/v2/token", "https://paris.registry.example.com/v2/token"]
       htpasswd = "/config/htpasswd"
       realm = "https://registry.example.com/v2/token"
 
@@ -573,7 +573,7 @@ spec:
         trow.io/settings: |
           [auth]
             anonymous_pull = true
-            extra_realms = ["https://paris.registry.example.com/v2/token"]
+            extra_realms = ["https://registry.example.com/v2/token", "https://paris.registry.example.com/v2/token"]
             htpasswd = "/config/htpasswd"
             realm = "https://registry.example.com/v2/token"
           [cache]
@@ -883,7 +883,7 @@ spec:
         trow.io/settings: |
           [auth]
             anonymous_pull = true
-            extra_realms = ["https://paris.registry.example.com/v2/token"]
+            extra_realms = ["https://registry.example.com/v2/token", "https://paris.registry.example.com/v2/token"]
             htpasswd = "/config/htpasswd"
             realm = "https://registry.example.com/v2/token"
           [cache]

@@ -68,6 +68,7 @@ data:
   trow.toml: |
     [auth]
       anonymous_pull = false
+      extra_realms = ["https://registry.example.com/v2/token"]
       htpasswd = "/users/htpasswd"
 
     [cache]
@@ -807,6 +808,7 @@ spec:
         trow.io/settings: |
           [auth]
             anonymous_pull = false
+            extra_realms = ["https://registry.example.com/v2/token"]
             htpasswd = "/users/htpasswd"
           [cache]
             high = "75%"
@@ -1083,6 +1085,7 @@ spec:
         trow.io/settings: |
           [auth]
             anonymous_pull = false
+            extra_realms = ["https://registry.example.com/v2/token"]
             htpasswd = "/users/htpasswd"
           [cache]
             high = "75%"

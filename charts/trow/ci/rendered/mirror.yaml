@@ -50,6 +50,21 @@ metadata:
     helm.sh/chart: trow-1.0.0
     trow.io/namespace: trow
 ---
+# Source: trow/templates/mirror.yaml
+# Trow generates the hosts' credential in this Secret. To rotate it, remove the key `password`.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: trow-mirror-login
+  namespace: trow-machines
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+---
 # Source: trow/templates/configmap.yaml
 apiVersion: v1
 kind: ConfigMap
@@ -426,6 +441,25 @@ subjects:
     namespace: trow
 ---
 # Source: trow/templates/mirror.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: trow-mirror-login
+  namespace: trow-machines
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+rules:
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [trow-mirror-login]
+    verbs: [get, patch]
+---
+# Source: trow/templates/mirror.yaml
 # A terminating Pod removes its files from the host only if the DaemonSet or its namespace is being deleted.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -448,6 +482,10 @@ rules:
     resources: [namespaces]
     resourceNames: ["trow-machines"]
     verbs: [get]
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [trow-mirror-login]
+    verbs: [list, watch]
 ---
 # Source: trow/templates/rights.yaml
 # With resourceNames, `list` and `watch` require a field selector for that name.
@@ -507,6 +545,28 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]
+---
+# Source: trow/templates/mirror.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: trow-mirror-login
+  namespace: trow-machines
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: trow-mirror-login
+subjects:
+  - kind: ServiceAccount
+    name: trow
+    namespace: trow
 ---
 # Source: trow/templates/mirror.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -726,6 +786,8 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.hostIP
+            - name: MIRROR_SECRET
+              value: "trow-machines/trow-mirror-login"
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:
@@ -851,6 +913,10 @@ spec:
           env:
             - name: POD_GRACE_PERIOD_SECONDS
               value: "600"
+            - name: MIRROR_SECRET
+              value: "trow-machines/trow-mirror-login"
+            - name: MIRROR_ACCOUNT
+              value: system:mirror
             - name: TROW_CONFIG
               value: /trow-settings/trow.toml
             - name: TROW_DATA_DIR

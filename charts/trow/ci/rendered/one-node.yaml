@@ -76,6 +76,9 @@ data:
     [ops]
       listen = "0.0.0.0:5002"
 
+    [retention]
+      running = false
+
     [scrub]
       interval = "7d"
       rate = "5MiB/s"
@@ -585,6 +588,8 @@ spec:
             webhooks = "/config/webhooks.yaml"
           [ops]
             listen = "0.0.0.0:5002"
+          [retention]
+            running = false
           [scrub]
             interval = "7d"
             rate = "5MiB/s"
@@ -855,6 +860,8 @@ spec:
             webhooks = "/config/webhooks.yaml"
           [ops]
             listen = "0.0.0.0:5002"
+          [retention]
+            running = false
           [scrub]
             interval = "7d"
             rate = "5MiB/s"

@@ -1038,7 +1038,7 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 3
-      # Exit code 4 is an incomplete backup: the cluster has lost blobs, which a retry cannot change.
+      # Exit code 4 is an incomplete backup: the cluster has lost blobs or platforms, which a retry cannot change.
       podFailurePolicy:
         rules:
           - action: FailJob

@@ -2723,6 +2723,16 @@ spec:
               If the account is unused, run `trow robot delete NAME`. For a declared account, change its secret and `expires` instead.
             runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowrobotexpires
 
+        - alert: TrowScopedRobotExpires
+          expr: max by (namespace, robot) (trow_scoped_robot_expiry_timestamp_seconds) - time() < 14 * 86400
+          labels:
+            severity: warning
+          annotations:
+            summary: "The secret of scoped robot account {{ $labels.robot }} expires within 14 days"
+            description: >-
+              Ask the account's team to run `trow robot rotate NAME` and update the pull secret, or to delete the account.
+            runbook_url: https://docs.example.com/trow/troubleshooting/alerts.html#trowscopedrobotexpires
+
         - alert: TrowRobotSecretExposed
           expr: max by (namespace) (trow_robot_secrets_exposed) > 0
           for: 1h

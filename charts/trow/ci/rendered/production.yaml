@@ -156,11 +156,10 @@ data:
   # Read only by Pods of earlier charts that restart during the upgrade. Other Pods use their trow.io/settings annotation.
   trow.toml: |
     [auth]
-      anonymous_pull = false
+      anonymous_pull = true
       htpasswd = "/config/htpasswd"
       [auth.sso]
         client_secret_file = "/sso/client-secret"
-        max_login_age = "30d"
 
     [cache]
       high = "75%"
@@ -2050,6 +2049,12 @@ data:
           repos:
           - f/**
           who:
+          - anyone
+        - can:
+          - pull
+          repos:
+          - f/**
+          who:
           - group:team-a
           - group:team-b
           - robot+team-a-ci
@@ -3006,6 +3011,7 @@ metadata:
     trow.io/namespace: trow
 spec:
   type: LoadBalancer
+  externalTrafficPolicy: Local
   loadBalancerSourceRanges: ["10.0.0.0/8","172.16.0.0/12","192.168.0.0/16"]
   trafficDistribution: PreferSameZone
   selector:
@@ -3364,11 +3370,10 @@ spec:
       annotations:
         trow.io/settings: |
           [auth]
-            anonymous_pull = false
+            anonymous_pull = true
             htpasswd = "/config/htpasswd"
             [auth.sso]
               client_secret_file = "/sso/client-secret"
-              max_login_age = "30d"
           [cache]
             high = "75%"
             low = "65%"
@@ -3438,6 +3443,9 @@ spec:
               value: "trow-scan"
             - name: SCAN_WORKER_AUDIENCE
               value: "trow"
+            - name: MIRROR_ACCOUNT
+              valueFrom:
+                secretKeyRef: { name: "trow-robot-nodes", key: username, optional: true }
             - name: TROW_CONFIG
               value: /trow-settings/trow.toml
             - name: TROW_DATA_DIR
@@ -3578,7 +3586,7 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 3
-      # Exit code 4 is an incomplete backup: the cluster has lost blobs, which a retry cannot change.
+      # Exit code 4 is an incomplete backup: the cluster has lost blobs or platforms, which a retry cannot change.
       podFailurePolicy:
         rules:
           - action: FailJob
@@ -4018,6 +4026,16 @@ spec:
               If the account is unused, run `trow robot delete NAME`. For a declared account, change its secret and `expires` instead.
             runbook: docs/troubleshooting/alerts.md#trowrobotexpires
 
+        - alert: TrowScopedRobotExpires
+          expr: max by (namespace, robot) (trow_scoped_robot_expiry_timestamp_seconds) - time() < 14 * 86400
+          labels:
+            severity: warning
+          annotations:
+            summary: "The secret of scoped robot account {{ $labels.robot }} expires within 14 days"
+            description: >-
+              Ask the account's team to run `trow robot rotate NAME` and update the pull secret, or to delete the account.
+            runbook: docs/troubleshooting/alerts.md#trowscopedrobotexpires
+
         - alert: TrowRobotSecretExposed
           expr: max by (namespace) (trow_robot_secrets_exposed) > 0
           for: 1h
@@ -4381,6 +4399,12 @@ spec:
                 repos:
                 - f/**
                 who:
+                - anyone
+              - can:
+                - pull
+                repos:
+                - f/**
+                who:
                 - group:team-a
                 - group:team-b
                 - robot+team-a-ci
@@ -4447,11 +4471,10 @@ spec:
         trow.io/webhooks.yaml: 'validating: []'
         trow.io/settings: |
           [auth]
-            anonymous_pull = false
+            anonymous_pull = true
             htpasswd = "/config/htpasswd"
             [auth.sso]
               client_secret_file = "/sso/client-secret"
-              max_login_age = "30d"
           [cache]
             high = "75%"
             low = "65%"

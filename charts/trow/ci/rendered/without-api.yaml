@@ -66,6 +66,7 @@ data:
       join = ["trow-peers:5001"]
       level_delay = "24h"
       peer_listen = "0.0.0.0:5001"
+      rejoin = true
 
     [ops]
       listen = "0.0.0.0:5002"
@@ -292,6 +293,7 @@ spec:
             join = ["trow-peers:5001"]
             level_delay = "24h"
             peer_listen = "0.0.0.0:5001"
+            rejoin = true
           [ops]
             listen = "0.0.0.0:5002"
           [server]
@@ -573,6 +575,7 @@ spec:
             join = ["trow-peers:5001"]
             level_delay = "24h"
             peer_listen = "0.0.0.0:5001"
+            rejoin = true
           [ops]
             listen = "0.0.0.0:5002"
           [server]

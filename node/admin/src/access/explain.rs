@@ -102,7 +102,7 @@ pub(super) async fn identity(r: Request<GetIdentity, Prefixes>) -> Result<Identi
         kind: match caller {
             Caller::Anonymous => IdentityKind::Anonymous,
             Caller::User(_) => IdentityKind::User,
-            Caller::Robot(_) | Caller::ScopedRobot(_) => IdentityKind::Robot,
+            Caller::Robot(_) | Caller::ScopedRobot(_) | Caller::Mirror => IdentityKind::Robot,
             Caller::Sso(_) => IdentityKind::Sso,
             Caller::PersonalToken(_) => IdentityKind::Token,
             Caller::Oidc(_) => IdentityKind::Oidc,

@@ -14,7 +14,7 @@ use trow_raft_types::RecordAudit;
 use trow_raft_types::command::CREDENTIALS_LEVEL;
 
 use crate::error::AdminError;
-use crate::metadata::{Committed, READ_TIMEOUT, propagate_access};
+use crate::metadata::{Committed, READ_TIMEOUT, revocation_response};
 use crate::request::Request;
 use crate::sso;
 
@@ -43,6 +43,5 @@ pub(super) async fn end(
         Ok::<_, AdminError>(Update { changes, audit, result: () })
     };
     let ((), index) = records::update(&r.metadata, name, plan).await?;
-    let warnings = Vec::from_iter(propagate_access(&r.metadata, index).await);
-    Ok(Committed { body: RevocationResponse { log_id: index, warnings }, index })
+    Ok(revocation_response(&r.metadata, index, Vec::new()).await)
 }

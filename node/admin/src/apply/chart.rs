@@ -25,6 +25,7 @@ use trow_raft_types::{Command, Digest};
 use super::manual::bind_overrides;
 use super::owner::{Owner, current_digest, policy_digest};
 use super::plan::Plan;
+use super::pruned;
 use super::status::DeclarationStatus;
 use super::{Applier, Input};
 use crate::error::AdminError;
@@ -316,9 +317,12 @@ impl Controller<'_> {
         for (robot, declared) in declaration.robots.iter().flatten() {
             let SecretLocation::Kubernetes { name, key } = declared.secret.clone() else { continue };
             let (robot, objects) = (robot.clone(), self.objects.clone());
+            let is_pruned =
+                pruned::is_gone(&self.applier.metadata().local(), &robot).map_err(AdminError::from)?;
             reads.push(async move {
                 match objects.read_secret(&name, &key).await {
-                    Ok(Some(secret)) => Ok((robot, secret)),
+                    Ok(Some(secret)) => Ok(Some((robot, secret))),
+                    Ok(None) | Err(ApiError::Rejected { code: 404, .. }) if is_pruned => Ok(None),
                     Ok(None) => {
                         Err(Failure::Rejected(format!("robot/{robot}: the Secret {name} has no key {key}")))
                     }
@@ -330,7 +334,7 @@ impl Controller<'_> {
         }
         let (mut reads, mut secrets) = (stream::iter(reads).buffered(SECRET_READS), BTreeMap::new());
         while let Some(read) = reads.next().await {
-            secrets.extend([read?]);
+            secrets.extend(read?);
         }
         Ok(secrets)
     }

@@ -2,7 +2,8 @@
 
 use std::collections::HashMap;
 
-use trow_api_policy::declaration::PolicyName;
+use trow_api_admin::types::apply::{ChangeAction, ObjectChange};
+use trow_api_policy::declaration::{ObjectName, PolicyName};
 use trow_api_policy::image_policy::Policy;
 use trow_api_policy::replication::ReplicationPolicy;
 use trow_raft_types::limits::RECORD_CHANGES_MAX;
@@ -46,7 +47,8 @@ impl Applier {
             plan.lease.release(metadata).await;
             result?;
             let index = *metadata.applied().borrow();
-            plan.warnings.extend(propagate_access(metadata, index).await);
+            plan.unconfirmed = propagate_access(metadata, index, &mut plan.warnings).await;
+            plan.unconfirmed.retain(|_| plan.changes.iter().any(may_revoke));
             tracing::info!(by = input.actor, changes = plan.changes.len(), index, "applied declaration");
             return Ok(plan);
         }
@@ -132,6 +134,14 @@ impl Applier {
                 Ok(self.replication.set_policy(actor, (parsed, text), base).await.map(drop)?)
             }
         }
+    }
+}
+
+fn may_revoke(change: &ObjectChange) -> bool {
+    match change.object.parse() {
+        _ if matches!(change.action, ChangeAction::Adopted | ChangeAction::Released) => false,
+        Ok(ObjectName::Robot(_)) => change.action != ChangeAction::Created,
+        object => matches!(object, Ok(ObjectName::Policy(PolicyName::Access))),
     }
 }
 

@@ -24,6 +24,9 @@ pub(crate) struct Owner {
     pub(crate) is_locked: bool,
     /// The creation time of the robot account or trust root.
     pub(super) created_at: u64,
+    /// The time at which the source last replaced the robot account's secret, or 0 if that is unknown.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) rotated_at: u64,
     /// The digest of the policy that the source last applied.
     pub(super) applied: Option<Digest>,
     /// The digests of the policies that it applied before, oldest first.
@@ -35,6 +38,10 @@ pub(crate) struct Owner {
     pub(crate) is_pruned: bool,
     #[serde(flatten)]
     pub(super) unknown: UnknownFields,
+}
+
+fn is_zero(time: &u64) -> bool {
+    *time == 0
 }
 
 impl Record for Owner {

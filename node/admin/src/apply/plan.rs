@@ -67,6 +67,8 @@ pub(super) struct Plan {
     pub(super) warnings: Vec<String>,
     /// What is declared but has no effect. Unlike the warnings, this is also found when nothing changes.
     pub(super) skipped: Vec<String>,
+    /// The members that have not confirmed a revocation among the changes.
+    pub(super) unconfirmed: Vec<String>,
 }
 
 /// Builds a [`Plan`]. The modules for each kind of object add methods.
@@ -106,6 +108,7 @@ impl Applier {
             planner.plan_roots(&metadata, changed.get(&PolicyName::Image))?;
             planner.plan_pins()?;
             planner.release_rest()?;
+            planner.reject_leftovers()?;
             Ok::<_, AdminError>((planner, changed, accounts))
         };
         let (mut planner, changed, accounts) = blocking(compare).await?;
@@ -234,17 +237,33 @@ impl Planner {
         Ok(found)
     }
 
-    /// Returns the objects with a record of this source that it no longer declares. It is empty without `prune`.
+    /// Returns the objects to prune or release.
     fn unclaimed(&self) -> Result<Vec<ObjectName>, StateError> {
+        if self.input.prune { self.undeclared() } else { Ok(Vec::new()) }
+    }
+
+    /// Returns the objects with a record of this source that it no longer declares.
+    fn undeclared(&self) -> Result<Vec<ObjectName>, StateError> {
         let mut names = Vec::new();
-        if self.input.prune {
-            Owner::scan(&self.view, |key, owner| {
-                let is_own = owner.value.source == self.input.declaration.source;
-                // A kind of object from a later version is left alone.
-                names.extend(key.parse().ok().filter(|name| is_own && !self.kept.contains(name)));
-            })?;
-        }
+        Owner::scan(&self.view, |key, owner| {
+            let is_own = owner.value.source == self.input.declaration.source;
+            // A kind of object from a later version is left alone.
+            names.extend(key.parse().ok().filter(|name| is_own && !self.kept.contains(name)));
+        })?;
         Ok(names)
+    }
+
+    /// Without `prune`, a run that succeeded would hide an account that was removed from the files and still works.
+    fn reject_leftovers(&mut self) -> Result<(), StateError> {
+        for name in if self.input.prune { Vec::new() } else { self.undeclared()? } {
+            if Owner::of(&self.view, &name)?.is_some() {
+                self.errors.push(format!(
+                    "{name} belongs to the source {}, which no longer declares it: declare it again, or add --prune",
+                    self.input.declaration.source
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Keeps a secondary from copying an object that its chart deletes.

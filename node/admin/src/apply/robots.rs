@@ -16,10 +16,11 @@ use trow_raft_types::{Command, Robot, RobotSecret, clock};
 
 use super::owner::Owner;
 use super::plan::{Phase, Planner, Step};
+use super::pruned;
 use crate::robots::{disable, unmatched_warning};
 
 /// An expiry time that has passed on every clock, and does not mean that the secret is disabled.
-const REVOKED: u64 = RobotSecret::DISABLED + 1;
+pub(crate) const REVOKED: u64 = RobotSecret::DISABLED + 1;
 
 impl Planner {
     /// Plans the declared and the pruned accounts. Returns all accounts as they will be.
@@ -41,6 +42,14 @@ impl Planner {
         for (name, robot) in declared.iter().flatten() {
             let (object, full, old) =
                 (ObjectName::Robot(name.clone()), format!("{ROBOT_PREFIX}{name}"), self.view.robot(name)?);
+            // A rollback may declare a pruned account whose Secret is deleted.
+            if !self.input.secrets.contains_key(name) && pruned::is_gone(&self.view, name)? {
+                self.plan
+                    .skipped
+                    .push(format!("{object} was pruned, and is not created again without a secret"));
+                accounts.inactive_groups.extend(robot.groups.iter().cloned());
+                continue;
+            }
             // An account with an error also counts, so that its groups cause no further errors.
             accounts.robots.insert(full.clone(), robot.groups.clone());
             let (Some(claim), Some(hash)) =
@@ -56,15 +65,24 @@ impl Planner {
             if old.is_none() && auth.is_user(&full) {
                 self.errors.push(format!("{full} is a user in auth.htpasswd: choose another name"));
             }
-            let mut new =
-                declared_state(old.as_ref().map(|row| &row.robot), robot, hash, (&self.input.actor, now));
+            let rotated_at = match &old {
+                Some(row) if row.robot.secret.hash != hash => now,
+                _ => Owner::of(&self.view, &object)?.map_or(0, |owner| owner.rotated_at),
+            };
+            let old_robot = old.as_ref().map(|row| &row.robot);
+            let mut new = declared_state(old_robot, robot, hash, (&self.input.actor, now), rotated_at);
             disable::keep_disabled(&self.view, &mut new)?;
-            self.plan.skipped.extend(unusable_warning(&object, &new.secret, now));
+            // A secondary may still have the record of a secret that its primary has revived.
+            let is_in_use = old_robot
+                .is_some_and(|old| old.secret.hash == hash && old.secrets_at(now).any(|it| it.hash == hash));
+            if is_in_use || !self.keep_pruned(&object, &mut new)? {
+                self.plan.skipped.extend(unusable_warning(&object, &new.secret, now));
+            }
             if new.secrets_at(now).next().is_none() {
                 accounts.robots.remove(&full);
                 accounts.inactive_groups.extend(new.groups.iter().cloned());
             }
-            self.claim(&object, claim, Owner { created_at: new.created_at, ..Owner::default() })?;
+            self.claim(&object, claim, Owner { created_at: new.created_at, rotated_at, ..Owner::default() })?;
             if old.as_ref().is_none_or(|row| row.robot != new) {
                 self.plan.warnings.extend(unmatched_warning(&rules, &full, &new.groups));
                 self.put_robot(name, old, new, changes_access, now);
@@ -74,6 +92,11 @@ impl Planner {
             accounts.robots.remove(&format!("{ROBOT_PREFIX}{name}"));
             self.report(&object, ChangeAction::Deleted, Vec::new());
             self.remember_pruned(&object)?;
+            if let Some(row) = self.view.robot(&name)? {
+                // An account that is renamed keeps its secret.
+                let secrets = row.robot.secrets_at(0).filter(|secret| !holders.contains_key(&secret.hash));
+                self.remember_secrets(&name, secrets, now)?;
+            }
             self.step(Phase::ReduceRobots, Step::Command(Command::RemoveRobot { name }.into()));
         }
         Ok(accounts)
@@ -122,18 +145,19 @@ impl Planner {
     }
 }
 
-/// Returns the account as `declared`, with the secret whose hash is `hash`.
+/// Returns the account as `declared`, with the secret whose hash is `hash`. The overlap counts from `rotated_at`, or
+/// from now if that is 0.
 fn declared_state(
     old: Option<&Robot>,
     declared: &DeclaredRobot,
     hash: [u8; 32],
     (actor, now): (&str, u64),
+    rotated_at: u64,
 ) -> Robot {
     let previous = old.filter(|_| !declared.overlap.is_zero()).and_then(|old| {
-        let (secret, overlap_end) = match old.secret.hash == hash {
-            true => (old.previous.clone()?, None),
-            false => (old.secret.clone(), Some(now + declared.overlap.as_millis() as u64)),
-        };
+        let secret = if old.secret.hash == hash { old.previous.clone()? } else { old.secret.clone() };
+        let overlap_end =
+            Some(if rotated_at == 0 { now } else { rotated_at } + declared.overlap.as_millis() as u64);
         let expires_at = [secret.expires_at, overlap_end, declared.expires_at].into_iter().flatten().min();
         Some(RobotSecret { expires_at, ..secret })
     });
@@ -208,6 +232,20 @@ mod tests {
         })
     }
 
+    #[test]
+    fn a_shorter_overlap_applies_to_a_running_one() {
+        let declare = |old: Option<&Robot>, secret: u8, overlap: u64, now: u64| {
+            let (overlap, secret_file) =
+                (Duration::from_millis(overlap), SecretLocation::File(String::new()));
+            let declared =
+                DeclaredRobot { groups: Vec::new(), expires_at: None, overlap, secret: secret_file };
+            declared_state(old, &declared, [secret; 32], ("test", now), NOW)
+        };
+        let rotated = declare(Some(&declare(None, 1, 500, NOW)), 2, 500, NOW);
+        let end = |overlap| declare(Some(&rotated), 2, overlap, NOW + 300).previous.unwrap().expires_at;
+        assert_eq!([100, 500, 900].map(end), [100, 500, 500].map(|left| Some(NOW + left)));
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
@@ -217,15 +255,15 @@ mod tests {
         ) {
             let mut current: Option<Robot> = None;
             for (declared, hash) in declarations {
-                let new = declared_state(current.as_ref(), &declared, hash, ("test", NOW));
-                prop_assert_eq!(&declared_state(Some(&new), &declared, hash, ("other", NOW + 5)), &new);
+                let new = declared_state(current.as_ref(), &declared, hash, ("test", NOW), NOW);
+                prop_assert_eq!(&declared_state(Some(&new), &declared, hash, ("other", NOW + 5), NOW), &new);
                 if let Some(old) = &current {
                     let between = common_part(old, &new, NOW);
                     let mut both = grants(old);
                     both.retain(|grant| grants(&new).contains(grant));
                     prop_assert_eq!(grants(&between), both);
                     // An interrupted run can be finished.
-                    let resumed = declared_state(Some(&between), &declared, hash, ("test", NOW));
+                    let resumed = declared_state(Some(&between), &declared, hash, ("test", NOW), NOW);
                     prop_assert_eq!(grants(&resumed), grants(&new));
                 }
                 current = Some(new);

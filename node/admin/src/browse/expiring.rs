@@ -7,6 +7,7 @@ use trow_api_admin::endpoints::repository::ListExpiringImages;
 use trow_api_admin::types::images::ExpiringImages;
 use trow_api_admin::types::target::Target;
 use trow_api_policy::retention::RetentionPolicy;
+use trow_api_policy::retention::immutable::ImmutableTags;
 use trow_api_policy::retention::plan::{Clock, plan};
 use trow_blobs::gc::Settings;
 use trow_raft_state::{StateError, View};
@@ -45,8 +46,8 @@ fn read(
         named.extend(view.tags_of(&name.repo, digest)?.into_iter().map(Reference::Tag));
     }
     named.sort();
-    let mut due =
-        plan(view, &rules, &name.repo, Clock { now: SystemTime::now(), grace: settings.grace })?.due;
+    let clock = Clock { now: SystemTime::now(), grace: settings.grace };
+    let mut due = plan(view, &rules, &ImmutableTags::load(view)?, &name.repo, clock)?.due;
     due.retain(|one| match named.is_empty() {
         true => with_untagged || matches!(one.reference, Reference::Tag(_)),
         false => named.binary_search(&one.reference).is_ok(),

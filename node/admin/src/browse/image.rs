@@ -198,6 +198,7 @@ fn allowed_changes(
     let immutable = first_immutable_tag(view, &fixed, repo, digest)?;
     let why_not = runs.or(immutable
         .map(|tag| format!("the tag {tag} is immutable, so only an administrator can delete this image")));
+    let why_not = why_not.or(trow_api_spec::image::needed_message(view, repo, digest)?);
     Ok(AllowedChanges { move_tag, delete_tag, delete_image: why_not.is_none(), why_not })
 }
 

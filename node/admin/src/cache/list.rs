@@ -62,7 +62,10 @@ pub(super) async fn list(r: Request<ListCachedImages, Cache>) -> Result<CachedIm
     let blobs: Vec<Digest> = blobs.into_iter().collect();
     let held = match blobs.is_empty() {
         true => Vec::new(),
-        false => cluster.locate_blobs(&blobs).await,
+        false => {
+            let members: Vec<NodeId> = metadata.local().members()?.iter().map(|member| member.id).collect();
+            cluster.locate_blobs(&members, &blobs).await
+        }
     };
     let held: Vec<(NodeId, BTreeSet<Digest>)> = held
         .into_iter()

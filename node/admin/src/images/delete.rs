@@ -35,7 +35,13 @@ pub(crate) async fn delete(
                 .find_map(|digest| first_immutable(view, &immutable, &target.repo, digest).transpose())
                 .transpose()?,
         };
-        Ok((manifests, super::target::links(&target, view)?, indexes_listing(view, &target)?, stays.or(runs)))
+        let needed = match &target.reference {
+            Some(Reference::Digest(digest)) => image::needed_message(view, &target.repo, digest)?,
+            _ => None,
+        };
+        let needed = needed.map(|why| format!("{why}. An administrator can delete it anyway with --force"));
+        let rejection = stays.or(runs).or(needed);
+        Ok((manifests, super::target::links(&target, view)?, indexes_listing(view, &target)?, rejection))
     };
     let (manifests, links, incomplete, rejection) = steps.read(read).await?;
     if let Some(why) = rejection.filter(|_| !force) {
@@ -69,12 +75,13 @@ pub(crate) async fn delete(
         }
         deleted.manifests.extend(&manifests);
         if !dry_run {
-            steps
-                .commit_with_immutable_tags(
-                    Command::DeleteMany { repo: repo.clone(), manifests, links },
-                    fixed.clone(),
-                )
-                .await?;
+            let repo = repo.clone();
+            let command = match image.reference {
+                // This command also notices an index that was pushed after the check above.
+                Some(Reference::Digest(digest)) if !force => Command::DeleteManifest { repo, digest },
+                _ => Command::DeleteMany { repo, manifests, links },
+            };
+            steps.commit_with_immutable_tags(command, fixed.clone()).await?;
         }
     }
     if let Some(Reference::Digest(digest)) = image.reference {
@@ -90,6 +97,9 @@ pub(crate) async fn delete(
 fn indexes_listing(view: &View, target: &Target) -> Result<Vec<String>, StateError> {
     let Target { repo, reference: Some(Reference::Digest(digest)) } = target else { return Ok(Vec::new()) };
     let mut names = Vec::new();
+    if view.index_needing(repo, digest)?.is_none() {
+        return Ok(names);
+    }
     for index in image::with_parents(view, repo, *digest)?.into_iter().skip(1) {
         match view.tags_of(repo, &index)?.as_slice() {
             [] => names.push(format!("{repo}@{index}")),

@@ -13,6 +13,7 @@ use trow_api_admin::types::policy::{PolicyCheck, PolicyHistory, PolicyResponse, 
 use trow_api_admin::types::target::Target;
 use trow_api_policy::declaration::PolicyName;
 use trow_api_policy::image_policy::LENGTH_MAX;
+use trow_api_policy::retention::immutable::ImmutableTags;
 use trow_api_policy::retention::plan::{Clock, PendingDeletion};
 use trow_api_policy::retention::usage::Usage;
 use trow_api_policy::retention::{self, RetentionPolicy};
@@ -128,7 +129,10 @@ async fn replace(
     warnings.extend(manual.record(r, query.revision, &text).await?);
     let applied = commit_policy(&r.metadata, r.actor(), query.revision, text).await?;
     let log_id = applied.index;
-    Ok(commit_response(SetPolicyResponse { revision: log_id, converted: false, warnings, log_id }, &applied))
+    Ok(commit_response(
+        SetPolicyResponse { revision: log_id, converted: false, warnings, unconfirmed: Vec::new(), log_id },
+        &applied,
+    ))
 }
 
 /// Sets a validated policy if the current revision is `base`.
@@ -172,9 +176,13 @@ async fn plan(
         plan.limits.push(steps.read(move |view| Usage::read(view, limit)).await?.into());
     }
     let clock = Clock { now: SystemTime::now(), grace: settings.grace };
+    let immutable = Arc::new(steps.read(ImmutableTags::load).await?);
     for repo in steps.read(move |view| view.repos(after.as_ref().map(RepoName::as_str), usize::MAX)).await? {
-        let (rules, name) = (rules.clone(), repo.clone());
-        let due = steps.read(move |view| retention::plan::plan(view, &rules, &name, clock)).await?.due;
+        let rules = rules.clone();
+        let immutable = immutable.clone();
+        let name = repo.clone();
+        let due =
+            steps.read(move |view| retention::plan::plan(view, &rules, &immutable, &name, clock)).await?.due;
         plan.due.extend(due.into_iter().map(|due| planned(&repo, due)));
         if steps.is_time_up() {
             return Ok(RetentionPlan { next: Some(repo), ..plan });

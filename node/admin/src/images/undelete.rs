@@ -1,7 +1,7 @@
 //! `POST images/undelete`: restores deleted images with everything needed to pull and verify them.
 //!
 //! Tags are restored last, so an interrupted run leaves no tag without its content. A tag that has been reused
-//! is left unchanged. A revoked attachment is restored only if it is named.
+//! is left unchanged. Tags that one deletion removed from an image return together. A revoked attachment is restored only if it is named.
 
 mod limits;
 mod revoked;
@@ -100,18 +100,20 @@ impl Deleted {
 
     fn select(self, view: &View, target: &Target) -> Result<Restoration, StateError> {
         let Some(reference) = &target.reference else { return self.all(view, &target.repo) };
-        let is_named = |(tag, digest): &(&Tag, &Digest)| match reference {
-            Reference::Tag(named) => named == *tag,
-            Reference::Digest(named) => named == *digest,
+        let (digest, deleted_at) = match reference {
+            Reference::Digest(digest) => (*digest, None),
+            Reference::Tag(tag) => match self.tags.get(tag) {
+                Some(digest) => (*digest, deletion_index(view, &target.repo, tag)?),
+                None => return Ok(Restoration::default()),
+            },
         };
-        let tags: Vec<_> =
-            self.tags.iter().filter(is_named).map(|(tag, digest)| (tag.clone(), *digest, 0)).collect();
-        let mut all = match (reference, tags.first()) {
-            (Reference::Digest(digest), _) | (_, Some((_, digest, _))) => {
-                self.parts_of(view, &target.repo, *digest)?
+        let mut tags = Vec::new();
+        for (tag, _) in self.tags.iter().filter(|(_, image)| **image == digest) {
+            if deleted_at.is_none() || deleted_at == deletion_index(view, &target.repo, tag)? {
+                tags.push((tag.clone(), digest, 0));
             }
-            _ => Restoration::default(),
-        };
+        }
+        let mut all = self.parts_of(view, &target.repo, digest)?;
         all.tags.extend(tags);
         Ok(all)
     }
@@ -340,6 +342,11 @@ impl Restoration {
         }
         Ok(ImageChanges { done: true, revoked: self.revoked_names(repo), ..restored })
     }
+}
+
+/// Returns the log index at which a deleted tag was deleted.
+fn deletion_index(view: &View, repo: &RepoName, tag: &Tag) -> Result<Option<u64>, StateError> {
+    Ok(view.former_tag(repo, tag)?.pop().map(|former| former.change.index))
 }
 
 /// Returns whether the manifest exists or can be restored.

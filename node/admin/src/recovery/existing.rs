@@ -1,10 +1,12 @@
 //! The policies and accounts that a cluster has before a restore, which either replaces or keeps them.
+//!
+//! Declared objects are always kept, because their declaration is newer than any backup. So is a policy that the backup
+//! lacks, because a cluster without it would be more open.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use trow_api_admin::types::backup::ConfigurationItem;
 use trow_api_admin::types::target::Target;
-use trow_api_oci::auth::robot::DisabledSecret;
 use trow_api_oci::auth::scoped_robot::ScopedRobot;
 use trow_api_oci::auth::sso_user::SsoUser;
 use trow_api_oci::cooldown::Approval;
@@ -18,14 +20,13 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::{Command, Digest, RecordChange, RecordKind, Reference, RepoName, Robot};
 use trow_replication::remember_finished;
 
+use super::accounts::Accounts;
 use super::replaced::ReplacedPolicies;
 use crate::apply::DeclarationStatus;
 use crate::apply::manual::{overridden_digest, override_outlasts_restore};
 use crate::apply::owner::Owner;
-use crate::robots::disable::keep_disabled;
-use crate::robots::scoped;
 
-/// What a restore keeps, in addition to the objects that the chart declares.
+/// What a restore keeps, in addition to declared objects.
 #[derive(Clone, Copy)]
 pub(super) struct Keep {
     pub(super) everything: bool,
@@ -59,11 +60,11 @@ impl Object {
     fn is_kept(&self, cluster: &View, keep: Keep) -> Result<bool, StateError> {
         let owner = self.declared_name().map(|name| Owner::of(cluster, &name)).transpose()?.flatten();
         let is_managed = keep.image_policy && matches!(self, Object::Policy(PolicyName::Image, _));
-        Ok(keep.everything || is_managed || owner.is_some_and(|owner| owner.is_locked))
+        Ok(keep.everything || is_managed || owner.is_some_and(|owner| owner.is_active()))
     }
 }
 
-/// Lists what a restore replaces by default.
+/// Lists what a restore can replace.
 pub(super) fn list(view: &View, is_image_policy_managed: bool) -> Result<Vec<ConfigurationItem>, StateError> {
     let (keep, mut items) = (Keep { everything: false, image_policy: is_image_policy_managed }, Vec::new());
     for (item, object) in objects(view)? {
@@ -113,17 +114,31 @@ fn objects(view: &View) -> Result<Vec<(ConfigurationItem, Object)>, StateError> 
     Ok(all)
 }
 
-/// Returns the commands that add the kept objects of the `cluster` to the `backup`, and record the replaced policies.
-pub(super) fn changes(backup: &View, cluster: &View, keep: Keep) -> Result<Vec<Command>, SuccessorError> {
-    let (mut commands, mut replaced, mut scopes) = (Vec::new(), Vec::new(), BTreeMap::<String, i64>::new());
+/// Returns the commands that apply the revocations of the `newest` backup to `backup`, and add the kept objects of the
+/// `cluster`.
+pub(super) fn changes(
+    backup: &View,
+    newest: Option<Accounts>,
+    cluster: &View,
+    keep: Keep,
+) -> Result<Vec<Command>, SuccessorError> {
     let change = |change: RecordChange| Command::ChangeRecords { changes: vec![change], audit: None };
-    let (mut kept, mut overrides) = (BTreeSet::new(), Vec::new());
-    let mut robots = BTreeMap::from_iter(backup.robots()?.into_iter().map(|(name, row)| (name, row.robot)));
-    for (item, object) in objects(cluster)? {
+    let mut commands = Vec::new();
+    let mut kept = BTreeSet::new();
+    let mut overrides = Vec::new();
+    let mut accounts = Accounts::of(backup)?;
+    if let Some(newest) = newest {
+        accounts.revoke(newest);
+    }
+    for (_, object) in objects(cluster)? {
         // Another replication policy would promote a secondary.
         let is_promotion =
             matches!(object, Object::Policy(PolicyName::Replication, _)) && backup.is_secondary()?;
-        let is_kept = object.is_kept(cluster, keep)? && !is_promotion;
+        let is_only_policy = match object {
+            Object::Policy(name, _) => name.current(backup)?.is_none_or(|row| row.document.is_empty()),
+            _ => false,
+        };
+        let is_kept = (is_only_policy || object.is_kept(cluster, keep)?) && !is_promotion;
         if let Object::Policy(name, _) = object {
             if override_outlasts_restore(backup, cluster, name)? {
                 continue;
@@ -140,25 +155,15 @@ pub(super) fn changes(backup: &View, cluster: &View, keep: Keep) -> Result<Vec<C
         }
         match object {
             Object::Policy(name, text) if name.current(backup)?.is_some_and(|row| row.document == text) => {}
-            Object::Policy(name, text) if is_kept => commands.push(set_policy(cluster, name, text)?),
-            Object::Policy(..) => replaced.push(item.name),
             _ if !is_kept => {}
-            Object::Robot(name, robot) => drop(robots.insert(name, *robot)),
+            Object::Policy(name, text) => commands.push(set_policy(cluster, name, text)?),
+            Object::Robot(name, robot) => drop(accounts.robots.insert(name, *robot)),
+            // A login to the new cluster must not lift a block.
+            Object::Record(kind, key) if kind.name == SsoUser::KIND.name && accounts.is_blocked(&key) => {}
             Object::Record(kind, key) => {
-                // A login to the new cluster must not lift a block.
-                if kind.name == SsoUser::KIND.name
-                    && SsoUser::get(backup, &key)?.is_some_and(|user| user.value.blocked)
-                {
-                    continue;
-                }
-                let base = backup.record(kind, &key)?.map_or(0, |row| row.revision);
-                if kind.name == ScopedRobot::KIND.name && base == 0 {
-                    for scope in ScopedRobot::get(cluster, &key)?.into_iter().flat_map(|it| it.value.scopes) {
-                        *scopes.entry(scope).or_default() += 1;
-                    }
-                }
-                let value = cluster.record(kind, &key)?.map(|row| row.value.into());
-                commands.push(change(kind.change(&key, base, value)));
+                let json = cluster.record(kind, &key)?.map(|row| row.value).unwrap_or_default();
+                let added = accounts.put(kind.name.as_str(), key, &json);
+                added.map_err(|why| SuccessorError::Keep(why.to_string()))?;
             }
             Object::Pin(repo, reference) => {
                 commands.push(Command::SetPins { add: vec![(repo, reference)], remove: Vec::new() });
@@ -174,25 +179,10 @@ pub(super) fn changes(backup: &View, cluster: &View, keep: Keep) -> Result<Vec<C
             }
         })?;
     }
-    let mut disabled = Vec::new();
-    DisabledSecret::scan(cluster, |key, _| disabled.push(key.to_owned()))?;
-    for key in disabled {
-        commands.extend(copy_record(backup, cluster, DisabledSecret::KIND, &key)?.map(change));
-    }
-    for (name, mut robot) in robots {
-        [backup, cluster].into_iter().try_for_each(|view| keep_disabled(view, &mut robot))?;
-        let old = backup.robot(&name)?;
-        if old.as_ref().is_none_or(|row| row.robot != robot) {
-            commands.push(Command::PutRobot { name, base: old.map_or(0, |row| row.revision), robot });
-        }
-    }
-    for (scope, added) in scopes {
-        let counted =
-            scoped::count(backup, &[scope], added).map_err(|why| SuccessorError::Keep(why.to_string()))?;
-        commands.extend(counted.into_iter().map(change));
-    }
-    if !replaced.is_empty() || !overrides.is_empty() {
-        commands.push(change(ReplacedPolicies::now(replaced, overrides).put("", 0)));
+    accounts.revoke_secrets(Accounts::of(cluster)?);
+    commands.extend(accounts.into_commands(backup)?);
+    if !overrides.is_empty() {
+        commands.push(change(ReplacedPolicies::now(overrides).put("", 0)));
     }
     Ok(commands)
 }

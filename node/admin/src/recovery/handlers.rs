@@ -45,12 +45,9 @@ async fn begin_restore(r: Request<BeginRestore, Recovery>) -> Result<RestoreStat
 }
 
 async fn finish_restore(r: Request<FinishRestore, Recovery>) -> Result<RestoreStatus, AdminError> {
-    let FinishRestore { id, may_lack, keep_existing } = r.parameters()?;
-    r.audited_locally(
-        ("restore", "finished"),
-        r.state.restore.finish(parsed(&id)?, may_lack, keep_existing, r.body()),
-    )
-    .await
+    let request = r.parameters()?;
+    let finish = r.state.restore.finish(parsed(&request.id)?, request, r.body());
+    r.audited_locally(("restore", "finished"), finish).await
 }
 
 async fn cancel_restore(r: Request<CancelRestore, Recovery>) -> Result<(), AdminError> {

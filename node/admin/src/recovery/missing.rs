@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use trow_api_admin::types::recovery::MissingContent;
+use trow_api_spec::image;
 use trow_blobs::peers::PeerBlobs;
 use trow_blobs::store::Store;
 use trow_raft_consensus::blocking;
@@ -57,17 +58,7 @@ pub(super) async fn find(
 pub(crate) fn images_using(view: &View, blob: &Digest) -> Result<BTreeSet<String>, StateError> {
     let mut images = BTreeSet::new();
     for (repo, manifest) in view.manifests_referencing(blob)? {
-        let (mut unvisited, mut seen, mut is_tagged) = (vec![manifest], BTreeSet::new(), false);
-        while let Some(digest) = unvisited.pop() {
-            for tag in view.tags_of(&repo, &digest)? {
-                images.insert(format!("{repo}:{tag}"));
-                is_tagged = true;
-            }
-            unvisited.extend(view.parents(&repo, &digest)?.into_iter().filter(|parent| seen.insert(*parent)));
-        }
-        if !is_tagged && view.manifest(&repo, &manifest)?.is_some() {
-            images.insert(format!("{repo}@{manifest}"));
-        }
+        images.extend(image::names(view, &repo, manifest)?);
     }
     Ok(images)
 }

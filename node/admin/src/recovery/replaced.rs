@@ -1,4 +1,4 @@
-//! The status warning about the policies that a restore has replaced.
+//! The status warning about the overrides of declared policies that a restore has dropped.
 
 use serde::{Deserialize, Serialize};
 use trow_api_admin::types::finding::Finding;
@@ -14,12 +14,10 @@ use crate::apply::has_replaced_placeholder;
 /// How long the warning lasts unless the policy is changed, in milliseconds.
 const NOTICE: u64 = 7 * 24 * 3_600_000;
 
-/// The policies that the cluster had before its restore, and that differed from the backup's. The key is empty.
+/// The policies that a restore did not take from the backup. The key is empty.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct ReplacedPolicies {
-    /// Their names, as in a declaration.
-    names: Vec<String>,
     /// The policies that were overridden in the backup, and that this cluster declares differently.
     overrides: Vec<String>,
     /// The time of the restore, in Unix milliseconds.
@@ -34,12 +32,12 @@ impl Record for ReplacedPolicies {
 }
 
 impl ReplacedPolicies {
-    pub(super) fn now(names: Vec<String>, overrides: Vec<String>) -> ReplacedPolicies {
-        ReplacedPolicies { names, overrides, at: clock::now(), ..ReplacedPolicies::default() }
+    pub(super) fn now(overrides: Vec<String>) -> ReplacedPolicies {
+        ReplacedPolicies { overrides, at: clock::now(), ..ReplacedPolicies::default() }
     }
 }
 
-/// Warns about each replaced policy that has not been changed since.
+/// Warns about each such policy that has not been changed since.
 pub struct ReplacedPolicyWarnings;
 
 impl WarningSource for ReplacedPolicyWarnings {
@@ -58,20 +56,6 @@ impl WarningSource for ReplacedPolicyWarnings {
                     format!("check `trow {command} history`, and repeat the override if you still need it");
                 warnings.push(Finding::warning("policy_replaced", text, action));
             }
-            if !is_recent || !value.names.iter().any(|replaced| replaced == name) {
-                continue;
-            }
-            let effect = match policy.current(view)? {
-                Some(row) if row.revision > revision => continue,
-                Some(_) => "replaced it with the backup's",
-                None => "removed it, because the backup had none",
-            };
-            let text = format!(
-                "this cluster had its own {name} policy, and the restore at {} {effect}",
-                clock::timestamp(value.at)
-            );
-            let action = format!("check `trow {command} get`, and set your policy again if you need it");
-            warnings.push(Finding::warning("policy_replaced", text, action));
         }
         Ok(warnings)
     }

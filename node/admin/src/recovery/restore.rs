@@ -12,6 +12,7 @@ use bytes::{Buf as _, Bytes};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
+use trow_api_admin::endpoints::backup::FinishRestore;
 use trow_api_admin::types::backup::{ExistingConfiguration, RestoreStatus};
 use trow_kubernetes::{DeclarationObjects, Origin};
 use trow_raft_consensus::{Metadata, blocking};
@@ -21,6 +22,7 @@ use trow_raft_types::{BackupId, Command, Outcome, Rejection};
 
 use super::ClusterReplacer;
 use super::RecoveryError::{self, Refused, Unavailable};
+use super::accounts::Accounts;
 use super::existing::{self, Keep};
 use crate::apply::wait_for_first_attempt;
 use crate::policy::GetPolicySource;
@@ -114,16 +116,14 @@ impl Restore {
         propose_step(&self.replacer.metadata, RestoreStep::Cancel).await
     }
 
-    /// Replaces the cluster with one that has the metadata in `rows`. At most `may_lack` of the backup's blobs may
-    /// be missing. With `keep_existing`, this cluster's policies and accounts take precedence over the backup's.
+    /// Replaces the cluster with one that has the metadata in `rows`.
     ///
     /// # Errors
     /// The restore is incomplete and can be resumed.
     pub async fn finish(
         &self,
         backup: BackupId,
-        may_lack: usize,
-        keep_existing: bool,
+        FinishRestore { may_lack, keep_existing, newest_size, .. }: FinishRestore,
         rows: Body,
     ) -> Result<RestoreStatus, RecoveryError> {
         let metadata = self.replacer.metadata.clone();
@@ -131,10 +131,16 @@ impl Restore {
             return Err(rejection_error(&metadata.local(), &Rejection::NotFound));
         }
         let keep = Keep { everything: keep_existing, image_policy: self.is_image_policy_managed().await };
-        let changes = move |backup: &View, cluster: &View| existing::changes(backup, cluster, keep);
         let write = |dir: std::path::PathBuf| async move {
-            let cluster =
-                metadata.write_restored(&dir, backup, may_lack, BodyReader::new(rows), changes).await?;
+            let mut rows = BodyReader::new(rows);
+            let read_newest = move || {
+                let newest = newest_size.map(|size| Accounts::read(rows.by_ref().take(size)));
+                newest.transpose().map(|newest| (newest, rows))
+            };
+            let (newest, rows) = blocking(read_newest).await?;
+            let changes =
+                move |backup: &View, cluster: &View| existing::changes(backup, newest, cluster, keep);
+            let cluster = metadata.write_restored(&dir, backup, may_lack, rows, changes).await?;
             propose_step(&metadata, RestoreStep::Finish).await.map(|()| cluster)
         };
         let cluster_id = self.replacer.replace(write).await?;

@@ -297,7 +297,8 @@ fn pending_steps(document: &RecoveryResponse) -> Vec<String> {
     }
     if !document.lost.is_empty() || !document.incomplete_logs.is_empty() {
         let unknown = || format!("{} last had contact with the other nodes", document.source);
-        steps.extend(steps_to_repeat(&document.complete_until.clone().unwrap_or_else(unknown)));
+        let since = document.complete_until.clone().unwrap_or_else(unknown);
+        steps.extend(steps_to_repeat(&since, &since));
     }
     if !document.incomplete_logs.is_empty() {
         steps.push(format!(

@@ -12,9 +12,9 @@ use trow_raft_consensus::{Metadata, blocking};
 use trow_raft_state::{RobotRow, StateError, View};
 use trow_raft_types::{Command, Outcome, Rejection, Robot, RobotSecret};
 
-use super::{ExistingName, scoped, unknown};
+use super::{ExistingName, deletion_response, scoped, unknown};
 use crate::error::AdminError;
-use crate::metadata::{Committed, READ_BEFORE_WRITE_TIMEOUT, accepted, propagate_access};
+use crate::metadata::{Committed, READ_BEFORE_WRITE_TIMEOUT, accepted};
 use crate::request::{Request, parsed};
 
 /// How often an account is read again because someone else has changed it.
@@ -29,19 +29,20 @@ pub(super) async fn disable(r: Request<DisableRobot>) -> Result<Committed<RobotD
         // A secondary allows this, because it merges the disabled secrets of both sites.
         false => disable_unscoped(&r.metadata, r.actor(), &name).await.map(|done| (name, done))?,
     };
-    let shared = others
-        .iter()
-        .map(|other| format!("{ROBOT_PREFIX}{other} had the same secret, and now rejects it too"));
     let elsewhere = r.metadata.local().secondary_rule()?.map(|(_, rule)| {
         format!(
             "this site is a secondary, so the account still works at {}: disable it there too",
             rule.remote()
         )
     });
-    let warnings = shared.chain(elsewhere).chain(propagate_access(&r.metadata, index).await).collect();
     tracing::info!(robot = name, index, "disabled robot account");
-    let body = RobotDeletion { name: Some(format!("{ROBOT_PREFIX}{name}")), warnings, log_id: index };
-    Ok(Committed { body, index })
+    Ok(deletion_response(&r.metadata, &name, index, shared_warnings(&others).chain(elsewhere).collect())
+        .await)
+}
+
+/// Describes the `others` that had a secret of a disabled or deleted account.
+pub(super) fn shared_warnings(others: &[String]) -> impl Iterator<Item = String> {
+    others.iter().map(|other| format!("{ROBOT_PREFIX}{other} had the same secret, and now rejects it too"))
 }
 
 /// Returns the log index of the change, and the other accounts that had one of the secrets.
@@ -50,11 +51,29 @@ async fn disable_unscoped(
     actor: &str,
     name: &str,
 ) -> Result<(u64, Vec<String>), AdminError> {
-    let record_secrets = |view: &View| {
+    record_secrets(metadata, actor, name).await?;
+    let (index, mut others) = reject_disabled_secrets(metadata, actor).await?;
+    others.retain(|holder| holder != name);
+    Ok((index, others))
+}
+
+/// Records all secrets of an account as disabled.
+pub(super) async fn record_secrets(metadata: &Metadata, actor: &str, name: &str) -> Result<(), AdminError> {
+    record_some_secrets(metadata, actor, name, |_| true).await
+}
+
+/// Records the selected secrets of an account as disabled.
+pub(super) async fn record_some_secrets(
+    metadata: &Metadata,
+    actor: &str,
+    name: &str,
+    is_selected: impl Fn(&RobotSecret) -> bool,
+) -> Result<(), AdminError> {
+    let plan = |view: &View| {
         let mut changes = Vec::new();
         for secret in secrets(&mut view.robot(name)?.ok_or_else(|| unknown(name))?.robot) {
             let key = hex::encode(secret.hash);
-            if DisabledSecret::get(view, &key)?.is_none() {
+            if is_selected(secret) && DisabledSecret::get(view, &key)?.is_none() {
                 changes.push(
                     DisabledSecret { robot: name.to_owned(), ..DisabledSecret::default() }.put(&key, 0),
                 );
@@ -62,10 +81,7 @@ async fn disable_unscoped(
         }
         Ok::<_, AdminError>(Update { changes, audit: None, result: () })
     };
-    records::update(metadata, actor, record_secrets).await?;
-    let (index, mut others) = reject_disabled_secrets(metadata, actor).await?;
-    others.retain(|holder| holder != name);
-    Ok((index, others))
+    records::update(metadata, actor, plan).await.map(drop)
 }
 
 /// Makes every account reject the secrets that are recorded as disabled. Returns a log index from which they do, and the

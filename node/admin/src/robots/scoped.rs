@@ -85,8 +85,11 @@ pub(super) async fn create(
         changes.push(account.put(&key, 0));
         Ok(Update { changes, audit: Some(audit(&key, "created", &account)), result: (account, secret) })
     };
-    respond(auth, caller, &key, records::update(&auth.parts().metadata, caller.caller().name(), plan).await?)
-        .await
+    let created = records::update(&auth.parts().metadata, caller.caller().name(), plan).await?;
+    let mut response = respond(auth, caller, &key, created).await?;
+    // A new account revokes nothing.
+    response.body.unconfirmed.clear();
+    Ok(response)
 }
 
 /// Replaces the secret. The previous one remains valid for `overlap` milliseconds.
@@ -133,12 +136,8 @@ pub(super) async fn delete(
         Ok::<_, AdminError>(Update { changes, audit: Some(audit(&key, "deleted", &account)), result: () })
     };
     let ((), index) = records::update(metadata, caller.caller().name(), plan).await?;
-    let warnings = Vec::from_iter(propagate_access(metadata, index).await);
     tracing::info!(robot = key, index, "deleted robot account");
-    Ok(Committed {
-        body: RobotDeletion { name: Some(format!("{ROBOT_PREFIX}{key}")), log_id: index, warnings },
-        index,
-    })
+    Ok(super::deletion_response(metadata, &key, index, Vec::new()).await)
 }
 
 /// Rejects the account's secrets until it is rotated. Returns its key and the log index of the change.
@@ -157,6 +156,26 @@ pub(super) async fn disable(
     };
     let ((), index) = records::update(&auth.parts().metadata, caller.caller().name(), plan).await?;
     Ok((key, index))
+}
+
+/// Disables the secrets of an account that one of `users` has received. Returns the log index of the change.
+pub(super) async fn disable_received(
+    auth: &Auth,
+    actor: &str,
+    key: &str,
+    users: &[String],
+) -> Result<u64, AdminError> {
+    let plan = |view: &View| {
+        let Stored { revision, value: mut account } =
+            ScopedRobot::get(view, key)?.ok_or_else(|| unknown(key))?;
+        account.previous.take_if(|secret| users.contains(&secret.issued_to));
+        if users.contains(&account.secret.issued_to) {
+            account.secret.expires_at = RobotSecret::DISABLED;
+        }
+        let (changes, audit) = (vec![account.put(key, revision)], Some(audit(key, "disabled", &account)));
+        Ok::<_, AdminError>(Update { changes, audit, result: () })
+    };
+    Ok(records::update(&auth.parts().metadata, actor, plan).await?.1)
 }
 
 fn is_visible(account: &ScopedRobot, caller: &Permissions) -> bool {
@@ -248,9 +267,9 @@ async fn respond(
     ((account, secret), index): ((ScopedRobot, String), u64),
 ) -> Result<Committed<RobotSecretResponse>, AdminError> {
     let metadata = &auth.parts().metadata;
-    let missed = propagate_access(metadata, index).await;
     let robot = report::describe(&metadata.local(), auth, caller, key, &account)?;
     tracing::info!(robot = robot.name, index, "issued robot account secret");
-    let warnings = overlap_warning(&robot).into_iter().chain(missed).collect();
-    Ok(Committed { body: RobotSecretResponse { robot, secret, warnings, log_id: index }, index })
+    let mut warnings = Vec::from_iter(overlap_warning(&robot));
+    let unconfirmed = propagate_access(metadata, index, &mut warnings).await;
+    Ok(Committed { body: RobotSecretResponse { robot, secret, warnings, unconfirmed, log_id: index }, index })
 }

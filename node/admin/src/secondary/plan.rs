@@ -192,6 +192,8 @@ fn compare(view: &View, values: BTreeMap<Key, Option<Bytes>>, has_object: bool) 
             }
             // A secret that was disabled at either site is never valid again.
             (_, Some(_), _) if change.key.is(RecordName::DisabledSecret) => {}
+            // This site's own declarations may have pruned it.
+            (_, _, None) if change.key.is(RecordName::PrunedSecret) => {}
             _ => plan.changes.push(change),
         }
     }

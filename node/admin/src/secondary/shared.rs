@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trow_api_oci::auth::robot::DisabledSecret;
+use trow_api_oci::auth::robot::{DisabledSecret, PrunedSecret};
 use trow_api_oci::auth::scoped_robot::ScopedRobot;
 use trow_api_oci::auth::sso_user::SsoUser;
 use trow_api_oci::cooldown::Approval;
@@ -21,7 +21,7 @@ const POLICY: &str = "policy";
 const ROBOT: &str = "robot";
 const POLICIES: [PolicyName; 3] = [PolicyName::Access, PolicyName::Image, PolicyName::Retention];
 /// The release ages are shared too, but are too many to list in every pass.
-const RECORDS: [RecordKind; 8] = [
+const RECORDS: [RecordKind; 9] = [
     ScopedRobot::KIND,
     ScopeUsage::KIND,
     SsoUser::KIND,
@@ -29,6 +29,7 @@ const RECORDS: [RecordKind; 8] = [
     StoredRoot::KIND,
     StoredTuf::KIND,
     DisabledSecret::KIND,
+    PrunedSecret::KIND,
     Owner::KIND,
 ];
 
@@ -139,7 +140,9 @@ pub(crate) fn is_shared_object(object: &ObjectName) -> bool {
 /// Returns the hash of every shared value.
 pub(super) fn hashes(view: &View) -> Result<BTreeMap<Key, Digest>, StateError> {
     let mut all = BTreeMap::new();
-    for name in POLICIES {
+    // Nobody has chosen the policy that an upgrade stores, so it must not replace the other site's.
+    let is_kept = view.access_versions()?.is_kept;
+    for name in POLICIES.into_iter().filter(|name| !is_kept || *name != PolicyName::Access) {
         all.extend(
             name.current(view)?.map(|row| (Key(POLICY, name.to_string()), Digest::sha256(&row.document))),
         );

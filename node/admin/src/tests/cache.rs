@@ -97,7 +97,7 @@ async fn what_is_cached_is_listed_with_who_has_it() {
         ("blobs", json!(3)),
         ("size", json!(1110)),
         ("cached_bytes", json!(110)),
-        ("nodes", json!([{ "node": null, "bytes": 100 }, { "node": "n1", "bytes": 110 }])),
+        ("nodes", json!([{ "node": "n1", "bytes": 110 }])),
         ("pinned", json!(false)),
     ] {
         assert_eq!(shown[key], expected, "{key}");

@@ -86,3 +86,13 @@ async fn a_repository_of_signatures_is_restored_without_a_single_one_that_was_de
     assert_eq!(restored["manifests"].as_array().map(Vec::len), Some(1));
     assert_eq!(restored["revoked"], serde_json::json!([format!("signatures@{revoked}")]));
 }
+
+#[tokio::test]
+async fn an_undelete_by_tag_restores_the_tags_that_the_same_deletion_removed() {
+    let node = Node::start().await;
+    let image = push(&node, "app", "image", None, &["earlier", "pr-17", "stable"]).await;
+    assert_eq!(node.ask("DELETE", "images?image=app:earlier").await.status, 200);
+    assert_eq!(node.ask("DELETE", &format!("images?image=app@{image}")).await.status, 200);
+    let restored = node.ask("POST", "images/undelete?image=app:pr-17").await.body;
+    assert_eq!(restored["tags"], serde_json::json!(["pr-17", "stable"]));
+}

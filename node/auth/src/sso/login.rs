@@ -249,7 +249,7 @@ impl Sso {
             last_login: now,
             // An earlier session can last longer, if `auth.session_ttl` was reduced.
             session_until: session_until.max(old.session_until),
-            valid_until: valid_until.min(self.0.settings.login_limit(now)),
+            valid_until: valid_until.min(self.0.settings.login_limit(now, view.safe_defaults_since()?)),
             suspended_at: None,
             ..if is_new { SsoUser::default() } else { old.clone() }
         };

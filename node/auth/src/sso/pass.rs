@@ -182,14 +182,14 @@ impl Sso {
 
     fn find_work(&self, view: &View) -> Result<Work, StateError> {
         let (now, grace, mut work) = (clock::now(), millis(self.0.settings.grace), Work::default());
-        let mut with_token = HashSet::new();
+        let (since, mut with_token) = (view.safe_defaults_since()?, HashSet::new());
         RefreshToken::scan(view, |id, _| with_token.extend([id.to_owned()]))?;
         let secrets = recipients::valid_secrets(view, now)?.into_iter();
         let with_robot: HashSet<String> = secrets.filter_map(|secret| Some(secret.recipient?.name)).collect();
         // An upload can use a bearer token for one more lifetime after it has expired.
         let margin = millis(self.0.auth.parts().settings.token_life).max(60_000);
         SsoUser::scan(view, |id, Stored { revision, value: user }| {
-            if user.valid_until > self.0.settings.login_limit(user.last_login).max(now) {
+            if user.valid_until > self.0.settings.login_limit(user.last_login, since).max(now) {
                 work.too_long.push(id.to_owned());
             }
             let has_credentials = now < user.session_until.saturating_add(margin)
@@ -242,8 +242,9 @@ impl Sso {
     /// Applies a new or shorter `auth.sso.max_login_age` to a user, whether or not the provider responds.
     async fn limit_login_age(&self, id: &str) -> Result<(), UpdateError> {
         let plan = |view: &View| {
+            let since = view.safe_defaults_since()?;
             let change = SsoUser::get(view, id)?.map(|Stored { revision, value: user }| {
-                let valid_until = user.valid_until.min(self.0.settings.login_limit(user.last_login));
+                let valid_until = user.valid_until.min(self.0.settings.login_limit(user.last_login, since));
                 SsoUser { valid_until, ..user }.put(id, revision)
             });
             Ok::<_, UpdateError>(Update { changes: Vec::from_iter(change), audit: None, result: () })

@@ -160,7 +160,8 @@ impl Sso {
         let token = RefreshToken::get(view, id)?.filter(|token| token.revision == revision);
         let Some((token, user)) = token.zip(SsoUser::get(view, id)?) else { return Ok(update) };
         update.changes.extend((*new_token != token.value).then(|| new_token.put(id, revision)));
-        let new = changed_user(&user.value, outcome, clock::now(), &self.0.settings);
+        let new =
+            changed_user(&user.value, outcome, clock::now(), &self.0.settings, view.safe_defaults_since()?);
         update.audit = new.as_ref().and_then(|new| match outcome {
             Outcome::Rejected(why) => {
                 Some(RecordAudit::new(kind::SSO, &new.name, "suspended").with_reason(why))
@@ -173,10 +174,17 @@ impl Sso {
 }
 
 /// Returns the user's new record, if it needs to be written.
-fn changed_user(user: &SsoUser, outcome: &Outcome, now: u64, settings: &Settings) -> Option<SsoUser> {
+fn changed_user(
+    user: &SsoUser,
+    outcome: &Outcome,
+    now: u64,
+    settings: &Settings,
+    safe_defaults_since: Option<u64>,
+) -> Option<SsoUser> {
     let new = match outcome {
         Outcome::Confirmed(claims) => {
-            let (grace, limit) = (millis(settings.grace), settings.login_limit(user.last_login));
+            let (grace, limit) =
+                (millis(settings.grace), settings.login_limit(user.last_login, safe_defaults_since));
             let valid_until = now.saturating_add(grace).min(limit);
             let is_due = *claims != user.claims
                 || user.suspended_at.is_some()
@@ -222,7 +230,7 @@ mod tests {
     fn no_recheck_extends_access_past_the_maximum_login_age() {
         let user = SsoUser { last_login: 4000, valid_until: 6000, ..SsoUser::default() };
         let until = |user: &SsoUser, now| {
-            changed_user(user, &Outcome::Confirmed(Claims::new()), now, &settings(GRACE, Some(2050)))
+            changed_user(user, &Outcome::Confirmed(Claims::new()), now, &settings(GRACE, Some(2050)), None)
                 .map(|new| new.valid_until)
         };
         assert_eq!(until(&user, 5060), Some(6050));
@@ -237,7 +245,7 @@ mod tests {
             Outcome::Confirmed([("groups".to_owned(), Vec::new())].into()),
         );
         let until = |outcome, now, grace| {
-            changed_user(&user, outcome, now, &settings(grace, None)).map(|new| new.valid_until)
+            changed_user(&user, outcome, now, &settings(grace, None), None).map(|new| new.valid_until)
         };
         assert_eq!(until(&same, 5099, GRACE), None);
         assert_eq!(until(&same, 5100, GRACE), Some(6100));
@@ -254,13 +262,23 @@ mod tests {
             &rejected,
             5000,
             &settings(GRACE, None),
+            None,
         )
         .unwrap();
         assert_eq!((suspended.valid_until, suspended.suspended_at), (0, Some(5000)));
-        assert_eq!(changed_user(&suspended, &rejected, 5500, &settings(GRACE, None)), None);
+        assert_eq!(changed_user(&suspended, &rejected, 5500, &settings(GRACE, None), None), None);
         let resumed =
-            changed_user(&suspended, &Outcome::Confirmed(Claims::new()), 5600, &settings(GRACE, None))
+            changed_user(&suspended, &Outcome::Confirmed(Claims::new()), 5600, &settings(GRACE, None), None)
                 .unwrap();
         assert_eq!((resumed.valid_until, resumed.suspended_at), (6600, None));
+    }
+
+    #[test]
+    fn the_default_login_age_is_30_days_from_the_login_or_the_upgrade() {
+        let (default, month) = (settings(GRACE, None), 30 * 24 * 3600 * 1000);
+        assert_eq!(default.login_limit(7, None), u64::MAX);
+        assert_eq!(default.login_limit(7, Some(0)), 7 + month);
+        assert_eq!(default.login_limit(7, Some(900)), 900 + month);
+        assert_eq!(settings(GRACE, Some(10)).login_limit(7, Some(900)), 17);
     }
 }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use trow_api_policy::retention::RetentionPolicy;
+use trow_api_policy::retention::immutable::ImmutableTags;
 use trow_api_policy::retention::plan::{Clock, PendingDeletion, Plan, plan};
+use trow_raft_state::{StateError, View};
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Reference, RepoKind, RepoName};
 
@@ -19,21 +21,26 @@ pub async fn run(
     settings: Settings,
     workloads: Option<&ListWorkloads>,
 ) -> Result<(), GcError> {
-    let (revision, rules) =
-        steps.read(|view| Ok((view.retention_revision()?, Arc::new(RetentionPolicy::load(view)?)))).await?;
-    if revision == 0 {
+    let load = |view: &View| Ok((revisions(view)?, RetentionPolicy::load(view)?, ImmutableTags::load(view)?));
+    let (loaded, rules, immutable) = steps.read(load).await?;
+    let rules = Arc::new(rules);
+    let immutable = Arc::new(immutable);
+    if loaded.0 == 0 {
         return Ok(());
     }
     for repo in steps.read(|view| view.repos(None, usize::MAX)).await? {
         let planned = || {
-            let (rules, repo) = (rules.clone(), repo.clone());
+            let rules = rules.clone();
+            let immutable = immutable.clone();
+            let repo = repo.clone();
             let clock = Clock { now: SystemTime::now(), grace: settings.grace };
             steps.read(move |view| {
                 // A secondary receives the deletions of its primary's retention.
                 let is_copied = repo.kind() == RepoKind::Local && view.is_secondary()?;
-                let is_current = view.retention_revision()? == revision;
+                // A changed policy ends the pass, and leaves the notice periods to the next one.
+                let is_current = revisions(view)? == loaded;
                 let plan = if is_current && !is_copied {
-                    plan(view, &rules, &repo, clock)?
+                    plan(view, &rules, &immutable, &repo, clock)?
                 } else {
                     Plan::default()
                 };
@@ -64,6 +71,11 @@ pub async fn run(
         }
     }
     Ok(())
+}
+
+/// Returns the revisions of the retention policy and the access policy.
+fn revisions(view: &View) -> Result<(u64, u64), StateError> {
+    Ok((view.retention_revision()?, view.access_versions()?.document))
 }
 
 fn references_where(due: &[PendingDeletion], is_one: impl Fn(&PendingDeletion) -> bool) -> Vec<Reference> {

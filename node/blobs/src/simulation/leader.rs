@@ -96,6 +96,8 @@ fn next_step(world: &World, process: &Process) -> Option<Step> {
         partitions: &partitions(&view),
         base: view.partitions_base().unwrap(),
         away: &away,
+        // The simulated nodes have no cache, and must keep their promises even if they leave during a request.
+        released: &ids().collect(),
         since_last_contact: &silence,
         lag: &lag,
         grace: GRACE,

@@ -174,7 +174,7 @@ impl UpstreamBlobs {
         asked.outcome().await.unwrap_or(Err(PullError::Failed))
     }
 
-    /// Streams a blob. `range` maps the blob's size to the requested byte range.
+    /// Streams a blob, and downloads it unless everyone who may request it can be served. `range` maps the blob's size to the requested byte range.
     ///
     /// # Errors
     /// Returns the upstream's error if it occurs before the first byte.
@@ -185,18 +185,34 @@ impl UpstreamBlobs {
         range: &(dyn Fn(u64) -> Option<Range<u64>> + Send + Sync),
         use_read_cache: bool,
     ) -> Result<PulledBlob, PullError> {
+        let for_user = self.local.origins.public.is_private_blob(name, digest);
+        self.open_for((name, for_user), digest, range, use_read_cache).await
+    }
+
+    /// Like [`Self::open`], for one caller. See [`BlobRequest::for_user`].
+    ///
+    /// # Errors
+    /// Returns the upstream's error if it occurs before the first byte.
+    pub async fn open_for(
+        &self,
+        (name, for_user): (&UpstreamName, bool),
+        digest: &Digest,
+        range: &(dyn Fn(u64) -> Option<Range<u64>> + Send + Sync),
+        use_read_cache: bool,
+    ) -> Result<PulledBlob, PullError> {
         let size = self.blob_size(name, digest).await?;
         let range = range(size).filter(|range| range.start <= range.end && range.end <= size);
         let range = range.ok_or(PullError::Range { size })?;
         let content = |body| PulledBlob { size, range: range.clone(), body };
+        let request =
+            BlobRequest { name: name.clone(), digest: *digest, size, range: range.clone(), for_user };
         if self.is_durable(digest, size)
-            && self.local.origins.may_serve(name, digest)
+            && self.local.origins.may_read(&request)
             && let Ok(body) = self.cluster_blobs.open(digest, size, range.clone()).await
         {
             self.fetcher.reads.count(ReadSource::Durable);
             return Ok(content(body));
         }
-        let request = BlobRequest { name: name.clone(), digest: *digest, size, range: range.clone() };
         Ok(content(self.fetchers(request).into_stream(use_read_cache).await?))
     }
 

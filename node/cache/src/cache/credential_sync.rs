@@ -36,11 +36,8 @@ impl CredentialSync {
     /// Polls the other members. Never returns.
     pub async fn run(self) {
         loop {
-            match self.read_metadata() {
-                Ok(Some(others)) => self.poll(others).await,
-                // This node is not a member yet.
-                Ok(None) => {}
-                Err(error) => tracing::debug!(cause = %error, "failed to read cluster members"),
+            if let Err(error) = self.poll_all().await {
+                tracing::debug!(cause = %error, "failed to read cluster members");
             }
             sleep(if self.registries.credential_history().is_complete() {
                 POLL_INTERVAL
@@ -51,7 +48,9 @@ impl CredentialSync {
         }
     }
 
-    async fn poll(&self, others: Vec<NodeId>) {
+    /// Polls the other members once. Returns whether this node now has the history of all of them.
+    pub(super) async fn poll_all(&self) -> Result<bool, StateError> {
+        let Some(others) = self.read_metadata()? else { return Ok(false) };
         let answers = join_all(others.into_iter().map(|node| self.peers.credential_history(node))).await;
         let mut all = true;
         let mut said = Vec::new();
@@ -69,6 +68,7 @@ impl CredentialSync {
             }
         }
         self.registries.credential_history().merge(said, all);
+        Ok(all && self.registries.credential_history().is_complete())
     }
 
     /// Adds the history in the metadata. Returns the other members, or `None` while this node is not a member.

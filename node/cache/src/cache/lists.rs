@@ -16,12 +16,12 @@ use trow_blobs::peers::PeerBlobs;
 use trow_blobs::peers::wire::{Fault, List, ListRequest, ListResponse};
 use trow_raft_types::{Digest, RepoName};
 
-use super::credential_sync::check_peer_access;
 use super::errors;
 use super::failover::{Failover, check_can_fetch};
 use super::fetcher_ring::FetcherRing;
 use super::local_manifests::LocalManifests;
 use super::manifests::Manifests;
+use super::public::PublicContent;
 use super::refresh::freshness::RepoRules;
 use super::refresh::{CLIENT_TIMEOUT, RETRY};
 use super::single_flight::SingleFlight;
@@ -31,14 +31,23 @@ use fetcher::{ListFetcher, Listed};
 /// A cached list is served without trying another node if the upstream request took this long to fail.
 const CACHED_FAILOVER_MAX: Duration = Duration::from_secs(2);
 
-/// The service for upstream tag and referrer lists.
+/// A list, and whether it is requested without credentials.
+type ListKey = (RepoName, List, bool);
+
+/// The service for upstream tag and referrer lists. Clones share the same state.
+#[derive(Clone)]
 pub struct Lists {
     registries: Registries,
     ring: FetcherRing,
     peers: PeerBlobs,
+    public: PublicContent,
     /// Used when this node is the fetcher.
     fetcher: Arc<ListFetcher>,
-    in_flight: SingleFlight<(RepoName, List), Result<Listed, PullError>>,
+    /// Like `fetcher`, without credentials.
+    anonymous: Arc<ListFetcher>,
+    in_flight: Arc<SingleFlight<ListKey, Result<Listed, PullError>>>,
+    /// Whether the callers get only what is public in private repositories.
+    is_public_only: bool,
 }
 
 impl Lists {
@@ -49,9 +58,29 @@ impl Lists {
         peers: PeerBlobs,
         local: Arc<LocalManifests>,
         manifests: Arc<Manifests>,
+        public: PublicContent,
     ) -> Lists {
+        let anonymous = Arc::new(ListFetcher {
+            registries: registries.anonymous(),
+            local: local.clone(),
+            manifests: Arc::new(manifests.public_only()),
+        });
         let fetcher = Arc::new(ListFetcher { registries: registries.clone(), local, manifests });
-        Lists { registries, ring, peers, fetcher, in_flight: SingleFlight::default() }
+        Lists {
+            registries,
+            ring,
+            peers,
+            public,
+            fetcher,
+            anonymous,
+            in_flight: Arc::default(),
+            is_public_only: false,
+        }
+    }
+
+    /// Returns a handle that lists without credentials, for the repositories to which [`PublicContent::applies`].
+    pub fn public_only(&self) -> Lists {
+        Lists { is_public_only: true, ..self.clone() }
     }
 
     /// Returns the upstream's tag list, or the cached tags if the upstream request fails.
@@ -101,7 +130,7 @@ impl Lists {
     async fn list(&self, name: &UpstreamName, list: List) -> Result<UpstreamList, PullError> {
         if RepoRules::of(&self.registries, name)?.offline {
             // Any node can list the cached content.
-            return Ok(self.fetcher.list(name, &list).await?.list);
+            return Ok(self.list_locally(name, list).await?.list);
         }
         let mut cached = None;
         self.list_through_fetcher(name, list, &mut cached).await.or_else(|error| cached.ok_or(error))
@@ -114,7 +143,7 @@ impl Lists {
         list: List,
         cached: &mut Option<UpstreamList>,
     ) -> Result<UpstreamList, PullError> {
-        let (begun, for_user) = (Instant::now(), self.registries.is_private(name));
+        let (begun, for_user) = (Instant::now(), !self.is_public_only && self.registries.is_private(name));
         let question = ListRequest { repo: name.as_stored().clone(), list, for_user };
         let mut failover = Failover::new(&self.ring, &self.registries, name, name.as_stored().to_string());
         loop {
@@ -146,22 +175,28 @@ impl Lists {
 
     /// Joins the running request to the upstream, or starts one.
     async fn list_locally(&self, name: &UpstreamName, list: List) -> Result<Listed, PullError> {
-        let (fetcher, key) = (Arc::clone(&self.fetcher), (name.as_stored().clone(), list.clone()));
+        let fetcher = Arc::clone(if self.is_public_only { &self.anonymous } else { &self.fetcher });
+        let key = (name.as_stored().clone(), list.clone(), self.is_public_only);
         let of = name.clone();
         let flight = self.in_flight.join(key, move || async move { fetcher.list(&of, &list).await });
-        flight.within(CLIENT_TIMEOUT).await.unwrap_or_else(|| {
+        let listed = flight.within(CLIENT_TIMEOUT).await.unwrap_or_else(|| {
             let why = format!("upstream {}: the listing is not available yet", name.host());
             Err(PullError::Unavailable { why, retry: RETRY })
-        })
+        })?;
+        // A stale list is built from everything that is cached.
+        match self.is_public_only && listed.list.stale.is_some() && self.public.has_private(name) {
+            true => Err(PullError::LoginNeeded),
+            false => Ok(listed),
+        }
     }
 
     /// Serves a peer that considers this node the fetcher. The request is never forwarded.
     pub async fn serve_peer(&self, question: ListRequest) -> Result<Vec<u8>, Fault> {
         let ListRequest { repo, list, for_user } = question;
         let name = UpstreamName::from_stored(&repo).ok_or(Fault::Unknown)?;
-        check_peer_access(&self.registries, &name, for_user)?;
+        let lists = Lists { is_public_only: self.public.check_peer(&name, for_user)?, ..self.clone() };
         check_can_fetch(&self.registries, &name)?;
-        let Listed { list, is_egress } = self.list_locally(&name, list).await.map_err(errors::to_peer)?;
+        let Listed { list, is_egress } = lists.list_locally(&name, list).await.map_err(errors::to_peer)?;
         let UpstreamList { json, next, filtered, stale } = list;
         Ok(ListResponse { size: json.len() as u64, next, filtered, stale, is_egress }.write(&json))
     }

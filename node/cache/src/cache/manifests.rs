@@ -10,6 +10,7 @@
 mod fallback;
 mod fetcher;
 mod held_back;
+mod public_only;
 #[cfg(test)]
 mod tests;
 
@@ -26,13 +27,14 @@ use trow_blobs::peers::PeerBlobs;
 use trow_blobs::peers::wire::{Fault, ManifestRequest, ManifestResponse};
 use trow_raft_types::{Digest, Reference, RepoName};
 
-use super::credential_sync::check_peer_access;
+use super::anonymous_check::AnonymousChecks;
 use super::errors;
 use super::failover::{Failover, check_can_fetch};
 use super::fetcher_ring::FetcherRing;
 use super::local_manifests::LocalManifests;
 use super::local_manifests::recent::UpstreamManifest;
 use super::metrics::ManifestMetrics;
+use super::public::PublicContent;
 use super::pulls::PullLog;
 use super::refresh::delegate::Delegate;
 use super::refresh::download::ManifestDownloads;
@@ -48,7 +50,8 @@ pub(super) use fallback::{has_client_pulled, may_have_bypassed};
 use fetcher::ManifestFetcher;
 pub(super) use fetcher::is_outage;
 
-/// The service for upstream manifests.
+/// The service for upstream manifests. Clones share the same state.
+#[derive(Clone)]
 pub struct Manifests {
     registries: Registries,
     ring: FetcherRing,
@@ -58,6 +61,8 @@ pub struct Manifests {
     fetcher: ManifestFetcher,
     usage: UsageRecorder,
     meter: ManifestMetrics,
+    /// Whether the callers get only the public images of private repositories.
+    is_public_only: bool,
 }
 
 /// The dependencies of [`Manifests`].
@@ -74,6 +79,8 @@ pub struct Parts {
     pub local: Arc<LocalManifests>,
     /// Holds tags back for the minimum release age.
     pub cooldowns: Cooldowns,
+    /// The public content of private repositories.
+    pub public: PublicContent,
     /// The time source.
     pub clock: Clock,
 }
@@ -81,13 +88,25 @@ pub struct Parts {
 impl Manifests {
     /// Creates the service. Must be called within a Tokio runtime.
     pub fn new(parts: Parts) -> Manifests {
-        let Parts { registries, ring, peers, cluster_state, local, cooldowns, clock } = parts;
+        let Parts { registries, ring, peers, cluster_state, local, cooldowns, public, clock } = parts;
+        let checks = Arc::new(AnonymousChecks::new(
+            registries.clone(),
+            cluster_state.clone(),
+            public.clone(),
+            clock.clone(),
+        ));
         let meter = ManifestMetrics::default();
         let answers = Arc::new(ResponseCache::new(response_cache::LIMIT, clock));
         let recorder = Recorder::new(cluster_state.clone(), local.clone(), answers.clone(), meter.clone());
         let recorder = Arc::new(recorder);
-        let downloads =
-            ManifestDownloads::new(registries.clone(), local.clone(), answers.clone(), recorder.clone());
+        let downloads = ManifestDownloads::new(
+            registries.clone(),
+            local.clone(),
+            answers.clone(),
+            recorder.clone(),
+            public.clone(),
+            checks.clone(),
+        );
         let downloads = Arc::new(downloads);
         let tags = Arc::new(TagRefresh::new(
             Delegate { registries: registries.clone(), ring: ring.clone(), peers: peers.clone() },
@@ -108,8 +127,30 @@ impl Manifests {
             downloads,
             tags,
             cooldowns,
+            public,
+            checks,
         };
-        Manifests { registries, ring, peers, local, fetcher, usage: UsageRecorder::new(cluster_state), meter }
+        let usage = UsageRecorder::new(cluster_state);
+        Manifests { registries, ring, peers, local, fetcher, usage, meter, is_public_only: false }
+    }
+
+    /// Returns a handle that serves only public manifests, for the repositories to which [`PublicContent::applies`].
+    pub fn public_only(&self) -> Manifests {
+        Manifests { is_public_only: true, ..self.clone() }
+    }
+
+    /// Marks a cached manifest as public, and returns whether that succeeded.
+    pub async fn record_public(&self, name: &UpstreamName, digest: Digest) -> bool {
+        self.fetcher.recorder.record_public(name, digest).await
+    }
+
+    /// Marks a cached manifest as public, if it lacks the mark and the upstream serves it anonymously.
+    pub async fn recheck(&self, name: &UpstreamName, digest: Digest) {
+        let public = &self.fetcher.public;
+        if public.applies(name) && public.is_private_manifest(name, &digest) {
+            // An error leaves it private.
+            drop(self.public_only().through_fetcher(name, &Reference::Digest(digest), true).await);
+        }
     }
 
     /// Registers the metrics of manifests.
@@ -162,6 +203,11 @@ impl Manifests {
     ) -> Result<PulledManifest, PullError> {
         check_allowed(&self.registries, name)?;
         let here = match reference {
+            Reference::Digest(digest)
+                if self.is_public_only && self.fetcher.public.is_private_manifest(name, digest) =>
+            {
+                None
+            }
             Reference::Digest(digest) => self.fetcher.local(name, digest, head)?,
             Reference::Tag(_) => None,
         };
@@ -184,7 +230,7 @@ impl Manifests {
         let mut failover = Failover::new(&self.ring, &self.registries, name, name.as_stored().to_string());
         loop {
             let Some(node) = failover.next()? else {
-                match self.fetcher.manifest(name, reference, head).await {
+                match self.fetch_here(name, reference, head, self.is_public_only).await {
                     Ok(pulled) => return Ok(pulled),
                     Err(error) => failover.failed_here(error)?,
                 }
@@ -196,7 +242,8 @@ impl Manifests {
                 return Err(PullError::Unavailable { why, retry: RETRY });
             }
             let have = self.cached_digest(name.as_stored(), reference, head)?;
-            let (repo, for_user) = (name.as_stored().clone(), self.registries.is_private(name));
+            let (repo, for_user) =
+                (name.as_stored().clone(), !self.is_public_only && self.registries.is_private(name));
             let question =
                 ManifestRequest { repo, reference: reference.clone().into(), head, have, for_user };
             match self.peers.manifest(node, left, &question).await {
@@ -206,6 +253,19 @@ impl Manifests {
                 },
                 Err(error) => failover.failed_on(node, error)?,
             }
+        }
+    }
+
+    async fn fetch_here(
+        &self,
+        name: &UpstreamName,
+        reference: &Reference,
+        head: bool,
+        is_public_only: bool,
+    ) -> Result<PulledManifest, PullError> {
+        match is_public_only {
+            true => Box::pin(self.fetcher.public_manifest(name, reference, head)).await,
+            false => self.fetcher.manifest(name, reference, head).await,
         }
     }
 
@@ -255,9 +315,10 @@ impl Manifests {
     pub async fn serve_peer(&self, question: ManifestRequest) -> Result<Vec<u8>, Fault> {
         let ManifestRequest { repo, reference, head, have, for_user } = question;
         let name = UpstreamName::from_stored(&repo).ok_or(Fault::Unknown)?;
-        check_peer_access(&self.registries, &name, for_user)?;
+        let is_public_only = self.fetcher.public.check_peer(&name, for_user)?;
         check_can_fetch(&self.registries, &name)?;
-        let pulled = self.fetcher.manifest(&name, &reference.into(), head).await.map_err(errors::to_peer)?;
+        let pulled =
+            self.fetch_here(&name, &reference.into(), head, is_public_only).await.map_err(errors::to_peer)?;
         let PulledManifest { digest, media_type, size, bytes, index, stale, cooldown } = pulled;
         let bytes = bytes.filter(|_| have != Some(digest));
         let told =

@@ -1,6 +1,7 @@
 //! Prevents private blobs from being served under public names.
 //!
-//! A repository is *private* if it is fetched with credentials, and only authenticated users may pull from it.
+//! A blob is *private* in a repository that is fetched with credentials, unless a [public](super::public) manifest
+//! there lists it.
 //! An attacker who knows the digest and size of a private blob could list it in a manifest on a public
 //! registry, and pull it under that name.
 //!
@@ -19,7 +20,7 @@
 //! private blobs.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use parking_lot::Mutex;
 use trow_api_oci::current_rules::CurrentRules;
@@ -27,16 +28,21 @@ use trow_api_spec::UpstreamName;
 use trow_blobs::store::Store;
 use trow_raft_types::{Digest, RepoName};
 
+use super::local_blobs::BlobRequest;
+use super::public::PublicContent;
 use crate::upstream::Registries;
 
 /// The maximum number of entries in each in-memory origin table.
 const ENTRIES_MAX: usize = 16 << 10;
+/// The extra origin of a blob that has been public. No repository can have this name.
+static PUBLIC: LazyLock<RepoName> = LazyLock::new(|| "f/public".parse().expect("this is a valid name"));
 
 /// The origins of this node's blobs. Clones share the same state.
 #[derive(Clone)]
 pub(super) struct Origins {
     store: Store,
     registries: Registries,
+    pub(super) public: PublicContent,
     /// None only in tests that run without consensus.
     rules: Option<CurrentRules>,
     /// Repositories other than the origin whose upstream has sent a blob. For replicas, the store also persists them.
@@ -47,33 +53,39 @@ pub(super) struct Origins {
 
 impl Origins {
     /// Creates the tracker for the blobs in `store`.
-    pub(super) fn new(store: Store, registries: Registries, rules: Option<CurrentRules>) -> Origins {
-        Origins { store, registries, rules, extra_origins: Arc::default(), reported: Arc::default() }
+    pub(super) fn new(
+        store: Store,
+        registries: Registries,
+        public: PublicContent,
+        rules: Option<CurrentRules>,
+    ) -> Origins {
+        Origins { store, registries, public, rules, extra_origins: Arc::default(), reported: Arc::default() }
     }
 
-    /// Returns whether the local replica may be served under `name`. The caller must have checked that the
-    /// repository has the blob.
+    /// Returns whether the local replica may be served under `name`, to everyone who may request it. The caller must
+    /// have checked that the repository has the blob.
     pub(super) fn may_serve(&self, name: &UpstreamName, digest: &Digest) -> bool {
-        self.allows(name, digest, || self.get(digest))
+        self.allows(name, digest, self.public.is_private_blob(name, digest), || self.get(digest))
     }
 
-    /// Like [`Origins::may_serve`], for a copy in the read cache that came from `origin`.
-    pub(super) fn may_serve_copy(
-        &self,
-        name: &UpstreamName,
-        digest: &Digest,
-        origin: Option<RepoName>,
-    ) -> bool {
-        self.allows(name, digest, || origin)
+    /// Like [`Origins::may_serve`], for the caller of `request`.
+    pub(super) fn may_read(&self, request: &BlobRequest) -> bool {
+        self.allows(&request.name, &request.digest, request.for_user, || self.get(&request.digest))
+    }
+
+    /// Like [`Origins::may_read`], for a copy in the read cache that came from `origin`.
+    pub(super) fn may_read_copy(&self, request: &BlobRequest, origin: Option<RepoName>) -> bool {
+        self.allows(&request.name, &request.digest, request.for_user, || origin)
     }
 
     fn allows(
         &self,
         name: &UpstreamName,
         digest: &Digest,
+        for_user: bool,
         origin: impl FnOnce() -> Option<RepoName>,
     ) -> bool {
-        let needs_user = self.registries.is_private(name);
+        let needs_user = for_user && self.registries.is_private(name);
         let by_document =
             self.rules.as_ref().filter(|rules| !rules.get().is_ok_and(|rules| rules.revision().is_none()));
         // The origin is irrelevant in this case, so avoid reading it from disk.
@@ -82,8 +94,8 @@ impl Origins {
         }
         let origin = origin();
         // A blob without an origin that is not a cache entry was pushed, possibly to a since deleted repository.
-        let is_for_everybody =
-            self.is_public(origin.as_ref()) && (origin.is_some() || self.store.cached().contains(digest));
+        let is_for_everybody = self.is_public(origin.as_ref(), digest)
+            && (origin.is_some() || self.store.cached().contains(digest));
         let rules_allow = |rules: &CurrentRules| {
             rules.may_share(name.as_stored(), origin.as_ref(), digest, is_for_everybody).unwrap_or(false)
                 || self.extra_origins.lock().contains(&(*digest, name.as_stored().clone()))
@@ -124,7 +136,7 @@ impl Origins {
     ) -> Option<RepoName> {
         let before = self.store.copies().origin(digest);
         self.record_extra(digest, before.clone(), repo);
-        before.filter(|before| self.is_public(Some(before))).or(origin)
+        before.filter(|before| self.is_public(Some(before), digest)).or(origin)
     }
 
     fn record_extra(&self, digest: &Digest, before: Option<RepoName>, repo: &RepoName) {
@@ -144,7 +156,7 @@ impl Origins {
 
     /// Returns the origin to store for data fetched from `new`. An existing public origin takes precedence.
     pub(super) fn preferred(&self, digest: &Digest, new: Option<RepoName>) -> Option<RepoName> {
-        self.get(digest).filter(|old| self.is_public(Some(old))).or(new)
+        self.get(digest).filter(|old| self.is_public(Some(old), digest)).or(new)
     }
 
     /// Remembers the origin reported by a node that sent the whole blob.
@@ -162,11 +174,19 @@ impl Origins {
         origin.and_then(UpstreamName::from_stored).is_some_and(|name| self.registries.is_private(&name))
     }
 
-    /// Returns whether blobs of this origin may be served to anyone.
-    fn is_public(&self, origin: Option<&RepoName>) -> bool {
-        match origin.and_then(UpstreamName::from_stored) {
-            Some(name) => !self.registries.is_private(&name),
-            None => !self.registries.had_credentials(),
+    /// Returns whether the blob may be served to anyone if it has this origin.
+    fn is_public(&self, origin: Option<&RepoName>, digest: &Digest) -> bool {
+        let Some(name) = origin.and_then(UpstreamName::from_stored) else {
+            return !self.registries.had_credentials();
+        };
+        if !self.registries.is_private(&name) || self.store.cached().has_extra_origin(digest, &PUBLIC) {
+            return true;
         }
+        // Other public images may share the blob, and outlive the origin's manifest.
+        let is_public = !self.public.is_private_blob(&name, digest);
+        if is_public && self.store.cached().contains(digest) {
+            self.store.cached().add_extra_origin(digest, &PUBLIC);
+        }
+        is_public
     }
 }

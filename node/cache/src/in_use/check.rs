@@ -1,6 +1,7 @@
 //! Checks whether a new Kubernetes node could pull the images in use during an outage of their upstreams.
 //!
-//! **Invariant:** an image is complete only if a quorum confirms its manifests, and a reachable node has each blob.
+//! **Invariant:** an image is complete only if a quorum confirms its manifests, a reachable node has each blob, and
+//! the Kubernetes nodes may pull it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +20,7 @@ use trow_raft_consensus::blocking;
 use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, Reference, RepoName};
 
+use super::hosts::{HostAccess, Hosts};
 use super::records::UsedImage;
 use super::{Image, ImagesInUse};
 use crate::expiry::ExpiryError;
@@ -36,8 +38,16 @@ const NO_NODES: &str = "the leader cannot list the Kubernetes nodes, so only its
 /// What the metadata shows about an image.
 enum Manifests {
     Unusable(CacheProblem, String),
-    /// The image's digest, and the blobs that each platform needs from the cache, or `None` if it lacks a manifest.
-    Platforms(Digest, BTreeMap<String, Option<BTreeMap<Digest, u64>>>),
+    Platforms(Needs),
+}
+
+/// What the platforms need of an image.
+struct Needs {
+    root: Digest,
+    /// The root, and the manifests of those platforms.
+    manifests: BTreeSet<Digest>,
+    /// The blobs that each platform needs from the cache, or `None` if it lacks a manifest.
+    platforms: BTreeMap<String, Option<BTreeMap<Digest, u64>>>,
 }
 
 /// An image in use, with the parts that the metadata shows.
@@ -45,6 +55,7 @@ struct Inspected {
     image: Image,
     used: NamedUse,
     manifests: Manifests,
+    access: HostAccess,
     is_purged: bool,
 }
 
@@ -98,21 +109,19 @@ impl ImagesInUse {
         let is_ignored =
             |(name, _): &Image| self.parts.ignored.iter().any(|it| it.matches(&name.to_string()));
         let (ignored, needed): (Vec<_>, Vec<_>) = needed.partition(|(image, _)| is_ignored(image));
-        let need_login =
-            needed.iter().filter(|((name, _), _)| (self.parts.requires_login)(name)).count() as u64;
 
         let (this, view) = (self.clone(), ClusterState::from(&self.parts.metadata).confirmed().await?);
         let inspect = move || {
+            let hosts = Hosts::new(&view, &this.parts)?;
             needed
                 .into_iter()
-                .map(|(image, used)| this.inspect(&view, image, used))
+                .map(|(image, used)| this.inspect(&view, &hosts, image, used))
                 .collect::<Result<Vec<_>, _>>()
         };
-        let located: Vec<_> = stream::iter(blocking(inspect).await?)
-            .map(|it| self.locate(it))
-            .buffer_unordered(CONCURRENCY)
-            .collect()
-            .await;
+        let inspected = blocking(inspect).await?;
+        let need_login = inspected.iter().filter(|image| image.access.needs_login).count() as u64;
+        let located: Vec<_> =
+            stream::iter(inspected).map(|it| self.locate(it)).buffer_unordered(CONCURRENCY).collect().await;
         let (checked, has_unreachable_nodes) =
             (located.len() as u64, located.iter().any(|(_, is_certain)| !is_certain));
         let mut images: Vec<_> = located.into_iter().filter_map(|(image, _)| image).collect();
@@ -132,7 +141,13 @@ impl ImagesInUse {
     }
 
     /// Reads an image's manifests. Blocks.
-    fn inspect(&self, view: &View, image: Image, used: NamedUse) -> Result<Inspected, StateError> {
+    fn inspect(
+        &self,
+        view: &View,
+        hosts: &Hosts,
+        image: Image,
+        used: NamedUse,
+    ) -> Result<Inspected, StateError> {
         let (name, reference) = &image;
         let repo = name.as_stored();
         let manifests = match (imported::find(view, name, reference)?, image::resolve(view, repo, reference)?)
@@ -146,7 +161,11 @@ impl ImagesInUse {
         };
         let is_purged =
             UsedImage::get(view, &key(repo, reference))?.unwrap_or_default().value.is_purged(view, repo)?;
-        Ok(Inspected { image, used, manifests, is_purged })
+        let access = match &manifests {
+            Manifests::Platforms(needs) => hosts.access(view, name, &needs.manifests)?,
+            Manifests::Unusable(..) => hosts.access(view, name, &BTreeSet::new())?,
+        };
+        Ok(Inspected { image, used, manifests, access, is_purged })
     }
 
     /// Returns what else would keep a Pod from starting, although the image `root` is complete.
@@ -179,11 +198,11 @@ impl ImagesInUse {
     /// Locates an image's blobs. Returns its problem, and whether all nodes were searched.
     async fn locate(
         &self,
-        Inspected { image: (name, reference), used, manifests, is_purged }: Inspected,
+        Inspected { image: (name, reference), used, manifests, access, is_purged }: Inspected,
     ) -> (Option<IncompleteImage>, bool) {
         let (problem, reason, platforms, is_certain) = match manifests {
             Manifests::Unusable(problem, reason) => (problem, reason, Vec::from_iter(used.platforms), true),
-            Manifests::Platforms(root, mut platforms) => {
+            Manifests::Platforms(Needs { root, mut platforms, .. }) => {
                 let blobs =
                     platforms.values().flatten().flatten().map(|(blob, size)| (*blob, *size)).collect();
                 let missing = self.parts.cache.missing_blobs(&name, blobs).await;
@@ -191,11 +210,13 @@ impl ImagesInUse {
                     blobs.as_ref().is_none_or(|it| it.keys().any(|blob| missing.blobs.contains_key(blob)))
                 });
                 if platforms.is_empty() {
-                    let Some(reason) = self.other_problem(&name, &reference, root, &used).await else {
-                        return (None, true);
-                    };
-                    let (image, problem) =
-                        (image_name(&name, &reference).to_string(), CacheProblem::Incomplete);
+                    let (problem, reason) =
+                        match (self.other_problem(&name, &reference, root, &used).await, access.denial) {
+                            (Some(reason), _) => (CacheProblem::Incomplete, reason),
+                            (None, Some(reason)) => (CacheProblem::Unauthorized, reason),
+                            (None, None) => return (None, true),
+                        };
+                    let image = image_name(&name, &reference).to_string();
                     let [platforms, workloads] = [used.platforms, used.users].map(Vec::from_iter);
                     return (Some(IncompleteImage { image, problem, reason, platforms, workloads }), true);
                 }
@@ -241,10 +262,11 @@ fn platforms(
         ),
         None => Ok(false),
     };
-    let mut needs = BTreeMap::new();
+    let (mut needs, mut manifests) = (BTreeMap::new(), BTreeSet::from([root]));
     for platform in wanted {
         let selected =
             platform.parse().map(|it: Platform| select(&images, &it.normalized())).unwrap_or_default();
+        manifests.extend(selected.iter().map(|image| image.digest));
         let mut blobs = BTreeMap::new();
         for (blob, size) in selected.iter().flat_map(|image| image.blobs()) {
             if !is_stored(&blob)? {
@@ -261,6 +283,6 @@ fn platforms(
     }
     Ok(match needs.is_empty() {
         true => Manifests::Unusable(CacheProblem::NoPlatform, "has none of these platforms".to_owned()),
-        false => Manifests::Platforms(root, needs),
+        false => Manifests::Platforms(Needs { root, manifests, platforms: needs }),
     })
 }

@@ -31,7 +31,12 @@ impl ImagesInUse {
         self.record().await?;
         let check = self.check_here().await?;
         let mut due = check.images;
-        due.retain(|image| matches!(image.problem, CacheProblem::Missing | CacheProblem::Incomplete));
+        due.retain(|image| {
+            matches!(
+                image.problem,
+                CacheProblem::Missing | CacheProblem::Incomplete | CacheProblem::Unauthorized
+            )
+        });
         {
             let mut backoffs = backoffs.lock();
             if check.unknown.is_none() {

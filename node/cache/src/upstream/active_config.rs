@@ -28,8 +28,15 @@ pub(super) struct ActiveConfig {
     pub(super) settings: UpstreamSettings,
     pub(super) files: Files,
     shared: Arc<Shared>,
-    registries: Mutex<HashMap<Host, Arc<Registry>>>,
+    registries: Mutex<HashMap<(Host, Login), Arc<Registry>>>,
     clients: Mutex<HashMap<ClientKey, Arc<Clients>>>,
+}
+
+/// Whether requests carry the configured credentials.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Login {
+    Configured,
+    Anonymous,
 }
 
 /// The settings that affect connections. Hosts with equal settings share their clients.
@@ -80,13 +87,14 @@ impl ActiveConfig {
 
     /// Returns whether the repository is private: it is or was fetched with credentials that are not `public`.
     pub(super) fn is_private(&self, name: &UpstreamName) -> bool {
-        let has_login = || match self.credentials(name.host()).find(name) {
-            Ok(login) => login.is_some(),
-            // While the file is unreadable, assume that it has credentials for the repository.
-            Err(_) => true,
-        };
-        !self.settings.for_host(name.host()).public
-            && (has_login() || self.shared.credential_history.covers(name))
+        !self.settings.for_host(name.host()).public && self.uses_credentials(name)
+    }
+
+    /// Returns whether the repository has, had or may have had credentials.
+    pub(super) fn uses_credentials(&self, name: &UpstreamName) -> bool {
+        // While the file is unreadable, assume that it has credentials for the repository.
+        !matches!(self.credentials(name.host()).find(name), Ok(None))
+            || self.shared.credential_history.covers(name)
     }
 
     /// Returns whether any upstream has, had or may have had credentials.
@@ -95,27 +103,31 @@ impl ActiveConfig {
     }
 
     /// Returns the registry for a repository, if the settings allow requests to it.
-    pub(super) fn registry(&self, name: &UpstreamName) -> Result<Arc<Registry>, UpstreamError> {
+    pub(super) fn registry(&self, name: &UpstreamName, login: Login) -> Result<Arc<Registry>, UpstreamError> {
         self.settings.allows(name).map_err(UpstreamError::Denied)?;
-        self.registry_at(name.host())
+        self.registry_at(name.host(), login)
     }
 
     /// Returns the client for a host, unless upstream requests are disabled.
-    pub(super) fn registry_at(&self, host: &Host) -> Result<Arc<Registry>, UpstreamError> {
+    pub(super) fn registry_at(&self, host: &Host, login: Login) -> Result<Arc<Registry>, UpstreamError> {
         if self.settings.offline {
             return Err(UpstreamError::Denied(format!(
                 "upstream {host}: requests are disabled, upstream.offline = true"
             )));
         }
         let mut registries = self.registries.lock();
-        if let Some(registry) = registries.get(host) {
+        let key = (host.clone(), login);
+        if let Some(registry) = registries.get(&key) {
             return Ok(registry.clone());
         }
         if registries.len() >= REGISTRIES_MAX {
             registries.retain(|_, registry| Arc::strong_count(registry) > 1);
         }
-        let registry = Arc::new(self.new_registry(host)?);
-        registries.insert(host.clone(), registry.clone());
+        let registry = Arc::new(match login {
+            Login::Configured => self.new_registry(host)?,
+            Login::Anonymous => self.new_registry(host)?.into_anonymous(),
+        });
+        registries.insert(key, registry.clone());
         Ok(registry)
     }
 

@@ -21,7 +21,7 @@ impl Registries {
     }
 
     async fn probe(&self, host: &Host, failed: &Url) {
-        let Ok(registry) = self.active.load().registry_at(host) else { return };
+        let Ok(registry) = self.active.load().registry_at(host, self.login) else { return };
         let transport = registry.transport();
         let mut url = failed.clone();
         url.set_query(None);

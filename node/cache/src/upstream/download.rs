@@ -27,7 +27,7 @@ impl Registries {
         path: &str,
         max: usize,
     ) -> Result<Option<Bytes>, UpstreamError> {
-        let registry = self.active.load().registry_at(host)?;
+        let registry = self.active.load().registry_at(host, self.login)?;
         let transport = registry.transport();
         transport.download(RequestKind::TrustRoot, transport.endpoint.clone(), path, max).await
     }

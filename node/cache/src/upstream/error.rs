@@ -93,7 +93,7 @@ impl UpstreamError {
     }
 
     /// Returns whether the request or its credentials were rejected.
-    pub(super) fn is_rejection(&self) -> bool {
+    pub(crate) fn is_rejection(&self) -> bool {
         matches!(
             self,
             UpstreamError::Denied(_)

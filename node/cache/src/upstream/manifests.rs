@@ -94,6 +94,25 @@ pub(super) async fn describe(
     }
 }
 
+/// Returns the digest that a response names or contains. A status of 200 is not enough, because a login page has it too.
+pub(super) async fn served_digest(
+    registry: &Registry,
+    name: &UpstreamName,
+    reference: &Reference,
+) -> Result<Digest, UpstreamError> {
+    let answer = registry.exchange(request(Method::HEAD, name, reference)).await?;
+    // The response is dropped here, because a GET needs a permit of its own.
+    let named = match Some(answer).filter(|answer| !needs_get(&answer.response)) {
+        Some(answer) => header_digest(registry, registry.error_for_status(answer)?.response.headers())?,
+        None => None,
+    };
+    match (named, reference) {
+        (Some(named), Reference::Tag(_)) => Ok(named),
+        (Some(named), Reference::Digest(asked)) if named == *asked => Ok(named),
+        _ => Ok(fetch(registry, name, reference).await?.digest),
+    }
+}
+
 /// Like [`describe`], but starts with GET unless that may count against a pull limit. The result has the body only if
 /// it matches a digest from the request or the response headers.
 pub(super) async fn describe_with_body(

@@ -80,6 +80,9 @@ pub(super) struct Registry {
     helpers: Arc<CredentialHelpers>,
     tokens: Tokens,
     via: Arc<ArcSwapOption<ViaName>>,
+    /// Whether this client only finds out what the registry serves without the configured credentials. Its failures
+    /// and limits say nothing about the registry's health.
+    is_anonymous: bool,
 }
 
 impl Registry {
@@ -99,6 +102,18 @@ impl Registry {
             credentials,
             helpers,
             via,
+            is_anonymous: false,
+        }
+    }
+
+    /// Drops the credentials, and shares no rate limit with the client that has them.
+    pub(super) fn into_anonymous(self) -> Registry {
+        let settings = &self.transport.settings;
+        Registry {
+            limiter: Arc::new(RateLimiter::new(settings.rate, settings.concurrency)),
+            credentials: HostCredentials { file: Ok(Arc::default()), is_host_specific: false },
+            is_anonymous: true,
+            ..self
         }
     }
 
@@ -332,7 +347,9 @@ impl Registry {
         } else if request.kind == RequestKind::Manifest {
             self.limiter.record_pull_limit(response.status(), response.headers());
         }
-        self.transport.meter.record_limits(&self.transport.host, response.headers());
+        if !self.is_anonymous {
+            self.transport.meter.record_limits(&self.transport.host, response.headers());
+        }
         Ok(response)
     }
 

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use indicatif::ProgressBar;
 use trow_api_admin::endpoints::backup::{DownloadBlob, DownloadMetadata};
-use trow_layout::Blob;
+use trow_layout::{Blob, LayoutError};
 use trow_raft_state::backup::{Item, Reader};
-use trow_raft_types::{Algorithm, Digest, Hasher};
+use trow_raft_types::{Algorithm, ClusterId, Digest, Hasher};
 
-use crate::backup_dir::{Contents, LostBlobs};
-use crate::backup_storage::{Download, Storage, Writer, read_verified};
+use crate::backup_dir::{Contents, LostBlobs, Share};
+use crate::backup_storage::{Download, Storage, Writer, file_state, read_verified};
 use crate::client::Client;
 use crate::client::registry::with_retries;
 use crate::failure::Failure;
@@ -26,13 +26,12 @@ pub(super) struct Copier<'a> {
     pub client: &'a Client,
     /// The ID of the backup.
     pub hold: &'a str,
-    /// Whether the cluster was restored or recovered.
-    pub is_restored: bool,
+    /// The cluster being backed up.
+    pub cluster: ClusterId,
     pub storage: &'a dyn Storage,
     pub writer: &'a dyn Writer,
-    /// Whether to verify existing files. Otherwise only their size is checked, since each was verified when it
-    /// was written.
-    pub verify: bool,
+    /// The existing files to verify, or `None` for all. Only the size of the others is checked.
+    pub share: Option<Share>,
     /// Collects every file that the metadata lists, even if the copy then fails.
     pub listed: &'a RefCell<HashSet<Digest>>,
     /// Collects the manifests and blobs of the latest metadata, even if the copy then fails.
@@ -46,6 +45,17 @@ pub(super) struct Copied {
     pub lost: LostBlobs,
     /// The newly copied blobs.
     pub amount: Amount,
+    /// The result of verifying the older files.
+    pub verification: Verification,
+}
+
+/// The corrupt files that a run has found.
+#[derive(Default, serde::Serialize)]
+pub(super) struct Verification {
+    /// The files that it replaced from the cluster.
+    pub repaired_files: Vec<Digest>,
+    /// The files that only older backups need, and that the cluster no longer has.
+    pub corrupt_files: Vec<Digest>,
 }
 
 impl Copier<'_> {
@@ -62,15 +72,43 @@ impl Copier<'_> {
         self.list(metadata, &contents);
         let stored = self.storage.blobs().await?;
         let exists = |file: &Blob| stored.get(&file.digest) == Some(&file.size);
-        let is_wanted = |file: &Blob| self.verify || !exists(file);
+        let is_wanted = |file: &Blob| self.verifies(&file.digest) || !exists(file);
         let manifests = contents.manifest_files().filter(is_wanted).map(|file| (file.digest, exists(&file)));
-        self.manifests(metadata, manifests.collect()).await?;
+        let mut written = self.manifests(metadata, manifests.collect()).await?;
         let to_copy: Vec<Blob> = contents.blobs.iter().copied().filter(is_wanted).collect();
         let lost = contents.find_lost(self.storage).await?;
         drop(at_work);
         let bar = progress::of_bytes("blobs", &to_copy);
-        let sizes = concurrently(to_copy, async |blob| self.blob(blob, exists(&blob), &bar).await).await?;
-        Ok(Copied { metadata, contents, lost, amount: sizes.into_iter().flatten().collect() })
+        let copy = async |blob: Blob| {
+            Ok(self.blob(blob, exists(&blob), &bar).await?.map(|size| (blob.digest, size)))
+        };
+        let (blobs, sizes): (Vec<_>, Vec<_>) =
+            concurrently(to_copy, copy).await?.into_iter().flatten().unzip();
+        written.extend(blobs);
+        written.retain(|file| stored.contains_key(file));
+        let verification =
+            Verification { repaired_files: written, corrupt_files: self.verify_others(&stored).await? };
+        Ok(Copied { metadata, contents, lost, amount: sizes.into_iter().collect(), verification })
+    }
+
+    fn verifies(&self, file: &Digest) -> bool {
+        self.share.is_none_or(|share| share.contains(file))
+    }
+
+    /// Verifies this run's share of the `stored` files that only older backups need, and returns the corrupt ones.
+    async fn verify_others(&self, stored: &HashMap<Digest, u64>) -> Result<Vec<Digest>, Failure> {
+        let needed: HashSet<Digest> = self.needed.borrow().iter().map(|file| file.digest).collect();
+        let others = stored.iter().filter(|(digest, _)| self.verifies(digest) && !needed.contains(*digest));
+        let others: Vec<Blob> = others.map(|(&digest, &size)| Blob { digest, size }).collect();
+        let bar = progress::of_bytes("older files", &others);
+        let checked = concurrently(others, async |file| {
+            Ok(match file_state(self.storage.verify(file, &bar).await)? {
+                // Another cluster may have pruned it just now.
+                Ok(()) | Err(LayoutError::Missing(_)) => None,
+                Err(_) => Some(file.digest),
+            })
+        });
+        Ok(checked.await?.into_iter().flatten().collect())
     }
 
     /// Returns the additional free space that the files in `needed` require, in bytes.
@@ -105,10 +143,12 @@ impl Copier<'_> {
         self.client.download(DownloadMetadata { id: self.hold.to_owned() }).await
     }
 
-    /// Extracts the `wanted` manifests from the metadata into files. Each comes with whether its file exists.
-    async fn manifests(&self, metadata: Blob, wanted: HashMap<Digest, bool>) -> Result<(), Failure> {
+    /// Extracts the `wanted` manifests from the metadata into files. Each comes with whether its file exists. Returns
+    /// the digests of the written files.
+    async fn manifests(&self, metadata: Blob, wanted: HashMap<Digest, bool>) -> Result<Vec<Digest>, Failure> {
+        let mut written = Vec::new();
         if wanted.is_empty() {
-            return Ok(());
+            return Ok(written);
         }
         let (mut chunks, mut reader) = (read_verified(self.storage, metadata).await?, Reader::default());
         while let Some(chunk) = chunks.try_next().await? {
@@ -125,14 +165,14 @@ impl Copier<'_> {
                 }
             };
             reader.push(&chunk, collect).map_err(unreadable)?;
-            concurrently(found, async |(file, exists, bytes)| {
+            let added = concurrently(found, async |(file, exists, bytes)| {
                 let open =
                     move |offset: u64| stream::iter([Ok(bytes.slice(offset as usize..))]).boxed_local();
-                self.writer.add(file, exists, &open).await
-            })
-            .await?;
+                Ok(self.writer.add(file, exists, &open).await?.map(|_| file.digest))
+            });
+            written.extend(added.await?.into_iter().flatten());
         }
-        Ok(())
+        Ok(written)
     }
 
     async fn blob(&self, blob: Blob, exists: bool, bar: &ProgressBar) -> Result<Option<u64>, Failure> {

@@ -122,7 +122,7 @@ impl Contents {
                 self.documents.insert(name.to_owned(), String::from_utf8_lossy(text).into_owned());
             }
             Item::Manifest { repo, .. } => self.has_cached_images |= repo.is_cached(),
-            Item::Tag { .. } | Item::Body { .. } => {}
+            Item::Tag { .. } | Item::Body { .. } | Item::Robot { .. } | Item::Record { .. } => {}
         }
     }
 
@@ -215,7 +215,9 @@ impl Contents {
             blobs: blobs().count() as u64,
             bytes: blobs().map(|blob| blob.size).fold(0, u64::saturating_add),
             lost_blobs: self.lost.keys().copied().collect(),
+            incomplete_images: BTreeSet::new(),
             rolled_back: Vec::new(),
+            verified_share: None,
             lineage: None,
             documents: self.documents.clone(),
         }

@@ -1,6 +1,6 @@
 //! The file that describes one backup.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use trow_api_admin::types::backup::ClusterHistory;
@@ -11,7 +11,7 @@ use trow_raft_types::{BackupId, ClusterId, Digest};
 pub const FORMAT: u32 = 1;
 
 /// The description of a backup. A restore uses `format`, `id`, `metadata` and `documents`. The other fields are
-/// informational, or decide which backups are pruned and which one is restored by default.
+/// informational, or decide which backups are pruned and which files are verified.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BackupDescription {
     /// See [`FORMAT`].
@@ -40,9 +40,15 @@ pub struct BackupDescription {
     pub bytes: u64,
     /// The blobs that the cluster had already lost.
     pub lost_blobs: Vec<Digest>,
+    /// The names of the indexes that had already lost a manifest.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub incomplete_images: BTreeSet<String>,
     /// The earlier backups in the directory that have changes which the cluster lost in a rollback.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rolled_back: Vec<String>,
+    /// The share of the older files that the run verified.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verified_share: Option<u32>,
     /// Where the cluster came from. Earlier versions do not write it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lineage: Option<Lineage>,
@@ -51,37 +57,25 @@ pub struct BackupDescription {
     pub documents: BTreeMap<String, String>,
 }
 
-/// Relates the cluster of a backup to the others that have written to the directory. Times are Unix milliseconds.
+/// Relates the cluster of a backup to the others that have written to the directory.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Lineage {
-    /// The start time of the backup.
-    pub began_ms: u64,
     /// The earlier IDs of the cluster, before its recoveries, each with the last log entry inherited from it.
     pub replaced: Vec<(ClusterId, u64)>,
     /// The backup that the cluster was restored from.
     pub restored_from: Option<BackupId>,
     /// The cluster that wrote that backup.
     pub source_cluster: Option<ClusterId>,
-    /// The time of the cluster's last restore or recovery, or 0.
-    pub created_ms: u64,
-    /// The time of its last backup with `--prune-other-clusters`, which makes it the original, or 0.
-    pub claimed_ms: u64,
-    /// 0 for an original. A cluster whose original has written after it was created has 1 more than that one.
-    pub copy_depth: u32,
 }
 
 impl Lineage {
-    /// Describes a backup that began at `began_ms`.
-    pub fn new(history: &ClusterHistory, began_ms: u64) -> Lineage {
+    /// Describes the cluster with this history.
+    pub fn new(history: &ClusterHistory) -> Lineage {
         Lineage {
-            began_ms,
             replaced: history.replaced.clone(),
             restored_from: history.restored_from,
             source_cluster: history.source_cluster,
-            created_ms: history.began_at_ms,
-            claimed_ms: 0,
-            copy_depth: 0,
         }
     }
 

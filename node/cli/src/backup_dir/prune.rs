@@ -8,16 +8,16 @@
 //! - a file that no readable backup lists.
 //!
 //! The file of a blob that the cluster has lost is needed by every backup that lists the blob. The backups of
-//! another cluster are not touched while it counts as a writer: see [`writers`].
+//! another cluster are deleted only on request, even if the disk is full: see [`writers`].
 
 use std::collections::{BTreeMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 use trow_api_admin::types::backup::ClusterHistory;
 use trow_layout::LayoutError;
-use trow_raft_types::{ClusterId, Digest, clock};
+use trow_raft_types::{ClusterId, Digest};
 
-use super::{Backup, BackupDescription, BackupDir, Contents, Lineage, OtherCluster, writers};
+use super::{Backup, BackupDescription, BackupDir, ClusterBackups, Contents, Lineage, writers};
 use crate::backup_storage::{DESCRIPTIONS, Storage, Writer, file_state};
 use crate::failure::Failure;
 
@@ -55,7 +55,7 @@ pub struct PruneResult {
     /// The number of files that no backup lists and that are kept for the grace period.
     pub unknown_files: u64,
     /// The other clusters whose backups are kept.
-    pub other_clusters: Vec<OtherCluster>,
+    pub other_clusters: Vec<ClusterBackups>,
 }
 
 impl BackupDir {
@@ -72,11 +72,8 @@ impl BackupDir {
         check_lock: &impl AsyncFn() -> Result<(), Failure>,
     ) -> Result<PruneResult, Failure> {
         let all = self.names().await?;
-        let lineage = pruning.history.as_ref().map(|history| Lineage::new(history, 0)).unwrap_or_default();
         let backups = self.read_all(&all).await?;
-        let others = writers::others(&backups, pruning.cluster, &lineage, clock::now());
-        let Selection { protected, newest, old, given_up } =
-            select(&all, &backups, &others, &lineage, &pruning);
+        let Selection { protected, newest, old, given_up } = select(&all, &backups, &pruning);
         let (mut needed, mut deleted_by_cluster) = (HashSet::<Digest>::new(), HashSet::<Digest>::new());
         match pruning.is_finished {
             true => deleted_by_cluster.extend(&pruning.attempted),
@@ -93,10 +90,9 @@ impl BackupDir {
         let mut grace = Grace::load(&*self.storage, pruning.history.as_ref()).await?;
         let (mut pruned, mut retains_unreadable) = (PruneResult::default(), false);
         for name in protected {
-            let (description, files) = file_state(self.read_files(name).await)?.ok().unzip();
+            let files = file_state(self.read_files(name).await)?.ok().map(|(_, files)| files);
             retains_unreadable |= files.is_none();
             needed.extend(files.unwrap_or_default());
-            later.extend(description.filter(|_| pruning.must_free > 0));
         }
         for name in old.iter().copied().rev() {
             let (description, files) = file_state(self.read_files(name).await)?.ok().unzip();
@@ -121,9 +117,12 @@ impl BackupDir {
 
         let mut unneeded: Vec<Digest> = self.storage.blobs().await?.into_keys().collect();
         unneeded.retain(|digest| !needed.contains(digest));
-        pruned.other_clusters = if pruning.includes_others { Vec::new() } else { others };
-        // An unfinished backup of the other writer may need a file that no backup lists.
-        let is_shared = pruned.other_clusters.iter().any(|other| other.is_concurrent);
+        if !pruning.includes_others {
+            pruned.other_clusters = writers::by_cluster(&backups);
+            pruned.other_clusters.retain(|other| other.cluster_id != pruning.cluster);
+        }
+        // An unfinished backup of another cluster may need a file that no backup lists.
+        let is_shared = !pruned.other_clusters.is_empty();
         let (deletable, unknown): (Vec<Digest>, _) = unneeded.into_iter().partition(|digest| {
             deleted_by_cluster.contains(digest) || (!is_shared && grace.has_expired(&digest.to_string()))
         });
@@ -177,42 +176,24 @@ struct Selection<'n> {
     newest: Vec<&'n String>,
     /// The rest.
     old: Vec<&'n String>,
-    /// The backups that the operator has given up, which need no evidence.
+    /// The backups that need no evidence once they are among the old ones.
     given_up: Vec<&'n String>,
 }
 
-fn select<'n>(
-    all: &'n [String],
-    backups: &'n [Backup],
-    others: &[OtherCluster],
-    lineage: &Lineage,
-    pruning: &PruneOptions,
-) -> Selection<'n> {
-    let foreign = || backups.iter().filter(|backup| backup.description.cluster_id != pruning.cluster);
-    let (mut keep, mut protected, mut copies, mut given_up) =
-        (pruning.keep, Vec::new(), Vec::new(), Vec::new());
-    if pruning.includes_others {
-        // An ancestor's backup may have the images that a recovery has left out.
-        let is_given_up = |backup: &&Backup| lineage.inherited_from(backup.description.cluster_id).is_none();
-        given_up.extend(foreign().filter(is_given_up).map(|backup| &backup.name));
-    } else {
-        // A cluster that has stopped writing must not displace this one's backups.
-        copies.extend(foreign().filter(|it| it.description.is_concurrent_with(lineage)).map(|it| &it.name));
-        let has_own = foreign().count() < backups.len();
-        for other in others {
-            // After a disaster, a full disk must not stop the backups.
-            if pruning.must_free == 0 || other.is_concurrent {
-                protected.extend(&other.backups);
-            } else if keep > 1 || !has_own {
-                protected.extend(other.backups.last());
-                keep = keep.saturating_sub(1).max(1);
-            }
-        }
-    }
-    let (protected, rest): (Vec<_>, Vec<_>) = all.iter().partition(|name| protected.contains(name));
-    let mut newest: Vec<_> = rest.iter().copied().filter(|name| !copies.contains(name)).collect();
-    newest.drain(..newest.len().saturating_sub(keep));
-    let old = rest.into_iter().filter(|name| !newest.contains(name)).collect();
+fn select<'n>(all: &'n [String], readable: &'n [Backup], pruning: &PruneOptions) -> Selection<'n> {
+    let (own, foreign): (Vec<&Backup>, Vec<_>) =
+        readable.iter().partition(|backup| backup.description.cluster_id == pruning.cluster);
+    // An unreadable backup may belong to any cluster that has written here.
+    let is_prunable = |name: &&String| {
+        pruning.includes_others || foreign.is_empty() || own.iter().any(|backup| backup.name == **name)
+    };
+    let (mut old, protected): (Vec<_>, Vec<_>) = all.iter().partition(is_prunable);
+    let newest = old.split_off(old.len().saturating_sub(pruning.keep));
+    // An ancestor's backup may have the images that a recovery has left out.
+    let lineage = pruning.history.as_ref().map(Lineage::new).unwrap_or_default();
+    let unrelated =
+        foreign.iter().filter(|backup| lineage.inherited_from(backup.description.cluster_id).is_none());
+    let given_up = unrelated.map(|backup| &backup.name).collect();
     Selection { protected, newest, old, given_up }
 }
 
@@ -276,39 +257,5 @@ impl<'h> Grace<'h> {
             }
             None => writer.remove(PENDING).await,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::backup_dir::writers::tests::{DAY, directory};
-
-    /// Returns the backups that `cluster` may delete on the day of the last one. Cluster 2 was restored on day 2.
-    fn old(backups: &[(u64, u64)], cluster: u64, keep: usize, must_free: u64) -> Vec<String> {
-        let (all, cluster) = (directory(backups, &[(2, 2, 1)]), ClusterId(cluster));
-        let own = all.iter().find(|backup| backup.description.cluster_id == cluster).unwrap();
-        let (lineage, now) = (own.description.lineage.as_ref().unwrap(), backups.last().unwrap().0 * DAY);
-        let (history, attempted, includes_others, is_finished) = Default::default();
-        let pruning =
-            PruneOptions { keep, cluster, includes_others, history, attempted, is_finished, must_free };
-        let names: Vec<String> = all.iter().map(|backup| backup.name.clone()).collect();
-        let others = writers::others(&all, cluster, lineage, now);
-        select(&names, &all, &others, lineage, &pruning).old.into_iter().cloned().collect()
-    }
-
-    #[test]
-    fn only_a_full_disk_deletes_the_backups_of_a_lost_cluster_early() {
-        let after_disaster = [(1, 1), (2, 1), (3, 2)];
-        assert!(old(&after_disaster, 2, 1, 0).is_empty());
-        assert_eq!(old(&after_disaster, 2, 2, 1), ["1"]);
-        assert_eq!(old(&after_disaster, 2, 1, 1), ["1", "2"]);
-        assert!(old(&[(1, 1), (3, 2), (4, 1)], 2, 1, 1).is_empty(), "the original still writes");
-    }
-
-    #[test]
-    fn a_drills_backups_never_count_towards_the_originals_limit() {
-        assert!(old(&[(1, 1), (2, 1), (3, 2), (4, 2)], 1, 2, 1).is_empty());
-        assert_eq!(old(&[(1, 1), (3, 2), (4, 2), (40, 1)], 1, 2, 0), ["3", "4"]);
     }
 }

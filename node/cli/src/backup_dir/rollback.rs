@@ -41,7 +41,8 @@ impl BackupDir {
         let Ok(then) = file_state(Contents::read(&*self.storage, backup.metadata).await)? else {
             return Ok(false);
         };
-        let was_recorded = backup.level >= DATA_SAFETY_LEVEL && backup.lost_blobs.is_empty();
+        let was_complete = backup.lost_blobs.is_empty() && backup.incomplete_images.is_empty();
+        let was_recorded = backup.level >= DATA_SAFETY_LEVEL && was_complete;
         Ok(now.previous_backup_at < then.previous_backup_at
             || (was_recorded && now.previous_backup_at == then.previous_backup_at))
     }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::fs;
 use std::io::ErrorKind;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -92,6 +92,11 @@ impl Storage for Directory {
     async fn begin(&self, _backup: BackupId) -> Result<Rc<dyn Writer>, LayoutError> {
         let (writer, descriptions) = (LayoutWriter::replacing_index(&self.dir)?, self.path(DESCRIPTIONS));
         fs::create_dir_all(&descriptions).map_err(LayoutError::io(&descriptions))?;
+        // A new backup reuses older files, which other users may be able to read. Some file systems have no modes.
+        let blobs = self.path("blobs");
+        if let Ok(found) = blobs.metadata() {
+            let _ = fs::set_permissions(&blobs, fs::Permissions::from_mode(found.mode() & !0o007));
+        }
         Ok(Rc::new(DirectoryWriter { descriptions, layout: self.layout.clone(), writer: Arc::new(writer) }))
     }
 }

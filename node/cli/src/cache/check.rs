@@ -1,7 +1,7 @@
 //! `trow cache check`: would the workloads start during an outage of their upstream registries?
 
 use trow_api_admin::endpoints::cache::CheckCache;
-use trow_api_admin::types::cache_check::CacheCheck;
+use trow_api_admin::types::cache_check::{CacheCheck, CacheProblem};
 
 use crate::common::Common;
 use crate::failure::Failure;
@@ -34,7 +34,9 @@ pub(crate) fn failure(check: &CacheCheck, remedy: &str) -> Option<Failure> {
     if check.has_unreachable_nodes {
         note(&"warning: some Trow nodes are unreachable, and may have the missing blobs");
     }
-    Some(Failure::Failed(format!("{}: {remedy}", check.summary())))
+    let grant = check.images.iter().any(|image| image.problem == CacheProblem::Unauthorized);
+    let grant = if grant { ", and grant the Kubernetes nodes the images that require a login" } else { "" };
+    Some(Failure::Failed(format!("{}: {remedy}{grant}", check.summary())))
 }
 
 fn table(check: &CacheCheck) -> Table {

@@ -37,6 +37,9 @@ impl Credentials {
         let text = std::fs::read_to_string(file)?;
         // During a rotation, admin.token has two.
         let whole = text.trim_start_matches('\u{feff}').trim();
+        if whole.is_empty() {
+            return Err(std::io::Error::other("the file is empty"));
+        }
         let text = match AdminToken::parse(&text) {
             Ok(tokens) => tokens[0],
             Err(error) if whole.contains('\n') => return Err(std::io::Error::other(error)),

@@ -72,7 +72,7 @@ impl Login {
         };
         let registry = Registry { client, ignores_pulls: false };
         // 401 is not an error here, since a registry that allows anonymous pulls also returns it.
-        match registry.with_timeout(registry.request(Method::GET, "").send()).await?.status() {
+        match registry.with_timeout(registry.client.send(registry.request(Method::GET, ""))).await?.status() {
             StatusCode::NOT_FOUND => Err(registry.client.response_error(StatusCode::NOT_FOUND, b"").into()),
             _ => Ok(registry),
         }
@@ -106,8 +106,7 @@ impl Registry {
     /// Builds a request for `path` under `/v2/`.
     fn request(&self, method: Method, path: &str) -> RequestBuilder {
         let is_change = ![Method::GET, Method::HEAD].contains(&method);
-        let request =
-            self.client.authenticated(method, &format!("/v2/{path}"), is_change).timeout(STREAM_MAX);
+        let request = self.client.build(method, &format!("/v2/{path}"), is_change).timeout(STREAM_MAX);
         if self.ignores_pulls {
             request.header(trow_api_oci::http::headers::IGNORE_PULL, "1")
         } else {
@@ -121,12 +120,12 @@ impl Registry {
 
     /// Sends a request that must succeed.
     async fn send(&self, request: RequestBuilder) -> Result<Response, Failure> {
-        self.check_status(self.with_timeout(request.send()).await?).await
+        self.check_status(self.with_timeout(self.client.send(request)).await?).await
     }
 
     /// Sends a request, and returns `None` for 404.
     async fn find(&self, request: RequestBuilder) -> Result<Option<Response>, Failure> {
-        match self.with_timeout(request.send()).await? {
+        match self.with_timeout(self.client.send(request)).await? {
             reply if reply.status() == StatusCode::NOT_FOUND => Ok(None),
             reply => self.check_status(reply).await.map(Some),
         }
@@ -146,11 +145,8 @@ impl Registry {
         let what = format!("the server returned {status} for {}{why}", reply.url().path());
         Err(match status.as_u16() {
             401 => {
-                let sent = self
-                    .client
-                    .credentials
-                    .as_ref()
-                    .map(|sent| format!(" (the request used {})", sent.source));
+                let sent =
+                    self.client.sent_credentials().map(|sent| format!(" (the request used {})", sent.source));
                 Failure::Denied(format!(
                     "{what}{}; run `trow login`, pass this cluster's admin.token with --token-file, or use --user and \
                      --password-file",

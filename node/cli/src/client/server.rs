@@ -1,7 +1,7 @@
 //! Selects the server and the credentials of a command.
 //!
 //! Flags and variables come first, then a default admin token with the default server, then the saved login, and last
-//! Docker's credentials.
+//! Docker's credentials. A default admin token counts only if the server belongs to its cluster.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -13,6 +13,7 @@ use trow_tls::{server_certificate, trusted_certificates};
 use url::Url;
 
 use super::credentials::Credentials;
+use super::default_token::DefaultToken;
 use super::logins::{Logins, SavedLogin};
 use super::{Client, address, docker};
 use crate::failure::Failure;
@@ -50,6 +51,8 @@ pub(crate) struct Connection {
     pub(crate) ca_file: Option<PathBuf>,
     pub(crate) tls_server_name: Option<String>,
     pub(crate) credentials: Option<Credentials>,
+    /// Takes precedence if the server belongs to its cluster.
+    pub(crate) default_token: Option<DefaultToken>,
     /// Whether the server comes from the saved login, and not from a flag or the default.
     pub(crate) is_saved: bool,
 }
@@ -93,19 +96,20 @@ impl Server {
             return self.with_own(Some(Credentials::from_token_file(file).map_err(unreadable)?));
         }
         let named = self.named_or_default()?;
-        if admin_token.is_some() && address::display(&named) == address::DEFAULT {
-            return Ok(self.connect_to(named, None, admin_token));
-        }
-        let logins = logins()?;
-        let current = logins.current().filter(|_| self.server.is_none());
+        let is_local = admin_token.is_some() && address::display(&named) == address::DEFAULT;
+        // A broken file of logins must not keep the admin token from working.
+        let logins = if is_local { logins().unwrap_or_default() } else { logins()? };
+        let current = logins.current().filter(|_| self.server.is_none() && !is_local);
         let (is_saved, base) = (current.is_some(), current.unwrap_or(named));
         let saved = logins.find(&base);
+        let default_token = admin_token.filter(|_| is_local || saved.is_none()).map(DefaultToken::new);
         let credentials = match saved {
             Some(login) => (login.insecure || !address::is_exposed(&base))
                 .then(|| Credentials::login_token(login.token.clone())),
-            None => admin_token.or_else(|| docker::credentials(&base)),
+            None if default_token.is_none() => docker::credentials(&base),
+            None => None,
         };
-        Ok(Connection { is_saved, ..self.connect_to(base, saved, credentials) })
+        Ok(Connection { is_saved, default_token, ..self.connect_to(base, saved, credentials) })
     }
 
     fn with_own(&self, credentials: Option<Credentials>) -> Result<Connection, Failure> {
@@ -129,12 +133,18 @@ impl Server {
             ca_file: self.ca_file.clone().or_else(|| saved?.ca_file.clone()),
             tls_server_name: self.tls_server_name.clone().or_else(|| saved?.tls_server_name.clone()),
             credentials,
+            default_token: None,
             is_saved: false,
         }
     }
 }
 
 impl Connection {
+    /// Returns the credentials that requests have.
+    pub(crate) fn sent_credentials(&self) -> Option<&Credentials> {
+        self.default_token.as_ref().map_or(self.credentials.as_ref(), DefaultToken::credentials)
+    }
+
     pub(crate) fn client(self) -> Result<Client, Failure> {
         let builder = reqwest::Client::builder()
             .connect_timeout(Duration::from_secs(5))
@@ -153,7 +163,13 @@ impl Connection {
         };
         let http =
             builder.build().map_err(|error| Failure::Failed(format!("create the HTTP client: {error}")))?;
-        Ok(Client { http, base: self.base, credentials: self.credentials, is_saved: self.is_saved })
+        Ok(Client {
+            http,
+            base: self.base,
+            credentials: self.credentials,
+            default_token: self.default_token,
+            is_saved: self.is_saved,
+        })
     }
 }
 
@@ -208,7 +224,10 @@ mod tests {
         let admin =
             Credentials { user: None, secret: "admin".to_owned(), source: Source::File(PathBuf::new()) };
         let connection = flags.select(has_admin_token.then_some(admin), || Ok(logins)).unwrap();
-        (address::display(&connection.base), connection.credentials.map(|credentials| credentials.secret))
+        (
+            address::display(&connection.base),
+            connection.sent_credentials().map(|credentials| credentials.secret.clone()),
+        )
     }
 
     fn expected(server: &str, secret: Option<&str>) -> (String, Option<String>) {

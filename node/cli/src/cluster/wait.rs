@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use trow_api_admin::endpoints::cluster::{CheckHealth, GetStatus, HealthCondition};
-use trow_api_admin::types::status::{ClusterStatus, HealthResponse, MemberCondition};
+use trow_api_admin::types::status::{ClusterStatus, HealthResponse, MemberChange, MemberCondition};
 
 use crate::client::{Client, ClientError};
 use crate::failure::Failure;
@@ -16,6 +16,8 @@ const POLL: Duration = Duration::from_millis(250);
 /// If the first health response takes longer, the status is requested too. It waits at most one second for
 /// unreachable members.
 const SLOW: Duration = Duration::from_millis(500);
+/// How long a load balancer may take to replace a node that has left.
+const GONE_AFTER: Duration = Duration::from_secs(15);
 
 /// What `trow cluster wait` can wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -111,20 +113,33 @@ pub(super) async fn until(
     }
 }
 
-/// Waits until `node` is no longer a member.
-pub(super) async fn until_left(client: &Client, node: &str, timeout: Duration) -> Result<(), Failure> {
-    let end = Instant::now() + timeout;
+/// Waits until the changed member has left the cluster.
+pub(super) async fn until_left(
+    client: &Client,
+    change: &MemberChange,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let (node, end) = (&change.node, Instant::now() + timeout);
     let bar = spinner(format!("{node} is draining"));
     let mut why = String::new();
+    let mut last_response = Instant::now();
     while Instant::now() < end {
         // Ignore a stale status: without a quorum, the server may not know the current members.
         match client.call(GetStatus::default()).await {
-            Ok(status) if !status.stale && !status.has_member(node) => return Ok(()),
+            // Match by ID, since a new node may have taken the name.
+            Ok(status) if !status.stale && !status.has_member(&change.node_id.to_string()) => return Ok(()),
             Ok(status) => {
                 why = drain_blocker(&status);
                 bar.set_message(format!("{node} is draining{why}"));
+                last_response = Instant::now();
             }
             Err(ClientError::Rejected(why)) => return Err(Failure::Failed(why)),
+            Err(error) if change.is_this_node && last_response.elapsed() > GONE_AFTER => {
+                return Err(Failure::Failed(format!(
+                    "{node} has stopped serving, so it cannot report the end of its own drain: run `trow cluster \
+                     status` through another node ({error})"
+                )));
+            }
             Err(error) => why = format!(": {error}"),
         }
         tokio::time::sleep(POLL).await;
@@ -148,6 +163,7 @@ fn drain_blocker(status: &ClusterStatus) -> String {
         format!(": cannot reach {}; start each node, or remove it if it is permanently lost", down.join(", "))
     } else {
         match status.partitions.moving {
+            0 => ": it is finishing open requests and copying pinned images".to_owned(),
             1 => ": 1 partition is moving".to_owned(),
             moving => format!(": {moving} partitions are moving"),
         }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use trow_api_admin::text::pluralize;
 use trow_layout::{Layout, Manifest};
 use trow_raft_types::command::TagCondition;
-use trow_raft_types::{Digest, Reference, RepoName, Tag};
+use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag};
 
 use super::signatures::{self, Combined};
 use crate::client::registry::{Probe, Registry, WriteAccess};
@@ -15,15 +15,24 @@ use crate::output::note;
 use crate::transfer::contents::{Contents, Repositories};
 use crate::transfer::{concurrently, fail_on_problems, progress, with_outcome};
 
-/// The state that each signature tag had when it was checked. The push fails if a signature was added since.
+/// The state that each tag had when it was checked. The push fails if the tag has changed since.
 pub type TagConditions = BTreeMap<(RepoName, Tag), TagCondition>;
+
+/// What the user has decided about conflicts.
+#[derive(Clone, Copy)]
+pub struct Choices {
+    /// `--skip-conflicts`.
+    pub skip: bool,
+    /// `--overwrite`.
+    pub overwrite: bool,
+}
 
 /// Fails with all conflicts, or with `skip` removes the conflicting tags from the plan.
 pub async fn resolve(
     registry: &Registry,
     layout: &mut Layout,
     plan: &mut Repositories,
-    skip: bool,
+    Choices { skip, overwrite }: Choices,
 ) -> Result<TagConditions, Failure> {
     let (mut conditions, mut conflicts) = (TagConditions::new(), Vec::new());
     for (repo, contents) in plan {
@@ -31,14 +40,11 @@ pub async fn resolve(
         let probes = concurrently(tags.wrap_iter(contents.tags.clone().into_iter()), async |(tag, new)| {
             Ok((registry.probe(repo, &Reference::Tag(tag.clone())).await?, tag, new))
         });
-        let mut repository = Repository { registry, layout, repo, contents, replaced: BTreeSet::new() };
+        let mut repository =
+            Repository { registry, layout, repo, contents, overwrite, replaced: BTreeSet::new() };
         for (probe, tag, new) in probes.await? {
-            if signatures::is_list(&tag, &new) {
-                conditions.insert(
-                    (repo.clone(), tag.clone()),
-                    probe.digest.map_or(TagCondition::Absent, TagCondition::Is),
-                );
-            }
+            let unchanged = probe.digest.map_or(TagCondition::Absent, TagCondition::Is);
+            conditions.insert((repo.clone(), tag.clone()), unchanged);
             if let Err(why) = repository.check_tag(&tag, new, probe).await? {
                 repository.contents.tags.remove(&tag);
                 conflicts.push(format!("{repo}:{tag} {why}"));
@@ -60,6 +66,7 @@ struct Repository<'a> {
     layout: &'a mut Layout,
     repo: &'a RepoName,
     contents: &'a mut Contents,
+    overwrite: bool,
     /// The imported signature manifests whose tags now point to others.
     replaced: BTreeSet<Digest>,
 }
@@ -93,8 +100,19 @@ impl Repository<'_> {
             _ if signatures::is_list(tag, &old) => {
                 Err(format!("has signatures, which the image {new} would replace"))
             }
-            _ => Ok(()),
+            _ if self.overwrite || self.is_newer(tag, probe.order) => Ok(()),
+            _ => Err(format!(
+                "points to {old}, which may be newer than the import's {new}: to move it anyway, pass --overwrite"
+            )),
         })
+    }
+
+    /// Returns whether the import's tag was set after the registry's, which has the push order `existing`.
+    ///
+    /// Clocks prove nothing across an air gap, so only the push order within one Trow cluster counts.
+    fn is_newer(&self, tag: &Tag, existing: Option<SourceOrder>) -> bool {
+        let imported = self.contents.order.get(&Reference::Tag(tag.clone()));
+        existing.zip(imported).is_some_and(|(existing, imported)| imported.is_after(existing))
     }
 
     /// Points a signature tag to a manifest with the entries of both `old` and `new`.

@@ -11,7 +11,7 @@ use trow_raft_types::{Digest, Reference, RepoName, SourceOrder, Tag};
 
 use super::conflicts::TagConditions;
 use super::visibility::UpstreamImages;
-use crate::client::registry::{ManifestOptions, Registry};
+use crate::client::registry::{ManifestOptions, Probe, Registry, WriteAccess};
 use crate::failure::Failure;
 use crate::transfer::contents::{Contents, Repositories};
 use crate::transfer::report::Amount;
@@ -167,8 +167,16 @@ impl Push<'_> {
 
     /// Sets a tag unless it is already set. Also returns whether the registry recorded its order.
     async fn tag(&self, tag: &Tag, digest: Digest) -> Result<Option<(TagChange, bool)>, Failure> {
-        let previous = self.registry.resolve(self.repo, &Reference::Tag(tag.clone())).await?;
+        let reference = Reference::Tag(tag.clone());
+        let Probe { digest: previous, order, access, .. } =
+            self.registry.probe(self.repo, &reference).await?;
         if previous == Some(digest) {
+            // The source has rolled the tag back. The registry needs the later order to reject the exports in between.
+            if access != WriteAccess::Denied
+                && order.is_some_and(|order| self.order(&reference).is_after(order))
+            {
+                self.manifest(Some(tag), &self.contents.manifests[&digest]).await?;
+            }
             return Ok(None);
         }
         let keeps_order = self.manifest(Some(tag), &self.contents.manifests[&digest]).await?;

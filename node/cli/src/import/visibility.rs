@@ -63,7 +63,8 @@ impl Flags {
         Ok(())
     }
 
-    /// Keeps the restrictions of existing images and tags, as far as no flag lifts them.
+    /// Keeps the restrictions of existing images and tags, as far as no flag lifts them, and decides about the images of
+    /// unknown visibility.
     pub async fn keep_stricter(&self, registry: &Registry, plan: &mut Repositories) -> Result<(), Failure> {
         for (repo, contents) in
             plan.iter_mut().filter(|(repo, _)| repo.is_imported() && !self.override_private)
@@ -83,6 +84,8 @@ impl Flags {
             inherit(contents, &probes);
             if self.public {
                 close_parents(contents, &probes);
+            } else if probes.iter().all(|(_, probe)| probe.is_open) {
+                open_unknown(contents, &probes);
             }
         }
         Ok(())
@@ -164,6 +167,23 @@ fn inherit(contents: &mut Contents, probes: &[(Digest, Probe)]) {
     }
 }
 
+/// Marks an image as public if nothing restricts any part of it. In any other registry than an open one, it stays
+/// unmarked, and requires a login.
+fn open_unknown(contents: &mut Contents, probes: &[(Digest, Probe)]) {
+    let stored = probes.iter().filter_map(|(digest, probe)| Some((*digest, probe.visibility?)));
+    let marked = contents.visibility.iter().map(|(digest, visibility)| (*digest, *visibility));
+    let closed = stored.chain(marked).filter(|(_, visibility)| *visibility != Visibility::Public);
+    let closed: BTreeSet<Digest> = closed.flat_map(|(digest, _)| contents.parts(digest)).collect();
+    let children = contents.children();
+    let roots =
+        contents.manifests.keys().filter(|digest| !children.contains(digest)).chain(contents.tags.values());
+    for root in roots.copied().collect::<BTreeSet<_>>() {
+        if contents.parts(root).is_disjoint(&closed) {
+            contents.restrict(root, Visibility::Public);
+        }
+    }
+}
+
 /// Makes an index private if it would otherwise open one of these private manifests by listing it.
 fn close_parents(contents: &mut Contents, private: &[(Digest, Probe)]) {
     let private: BTreeSet<Digest> = private.iter().filter_map(|(_, probe)| probe.digest).collect();
@@ -189,9 +209,7 @@ fn image_references(contents: &Contents) -> Vec<(Reference, Digest)> {
 fn heading(marked: Option<Visibility>, actual: Option<Visibility>) -> &'static str {
     match (marked, actual) {
         (_, Some(Visibility::Public)) => "These images are public, and need no login:",
-        (_, None) => {
-            "These images need no login while this registry has no users. To keep it so, import them with --public:"
-        }
+        (_, None) => "The registry does not report whether these images require a login:",
         (Some(Visibility::Public), _) => {
             "These images are marked public, but require a login because of this registry's access policy or settings:"
         }
@@ -247,7 +265,17 @@ mod tests {
         let visibility = Some(Visibility::Private);
         close_parents(
             &mut contents,
-            &[(image, Probe { digest: Some(image), access: WriteAccess::Allowed, visibility, level: 0 })],
+            &[(
+                image,
+                Probe {
+                    digest: Some(image),
+                    order: None,
+                    is_open: false,
+                    access: WriteAccess::Allowed,
+                    visibility,
+                    level: 0,
+                },
+            )],
         );
         assert_eq!(contents.visibility, [(index, Visibility::Private)].into());
     }
@@ -268,8 +296,14 @@ mod tests {
             contents.add(manifest(index, &[platform]));
             contents.add(manifest(platform, &[]));
             contents.visibility.extend(recorded.map(|recorded| (index, recorded)));
-            let probe =
-                Probe { digest: Some(existing), access: WriteAccess::Allowed, visibility: current, level: 0 };
+            let probe = Probe {
+                digest: Some(existing),
+                order: None,
+                is_open: false,
+                access: WriteAccess::Allowed,
+                visibility: current,
+                level: 0,
+            };
             inherit(&mut contents, &[(index, probe)]);
             assert_eq!([index, platform].map(|digest| contents.visibility.get(&digest).copied()), expected);
         }

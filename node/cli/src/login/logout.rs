@@ -53,13 +53,15 @@ impl Logout {
         let mut failures = Vec::new();
         for url in &selected {
             let Some(login) = logins.find(url).cloned() else { continue };
-            // The login is kept after a failure, so that the command can be repeated.
-            if self.revoke
-                && let Err(failure) = revoke(url, &login)
-            {
-                note(&format!("your logins to {} were not ended", address::display(url)));
-                failures.push(failure);
-                continue;
+            match if self.revoke { revoke(url, &login) } else { Ok(()) } {
+                Ok(()) => {}
+                Err(unconfirmed @ Failure::Unconfirmed(_)) => failures.push(unconfirmed),
+                // The login is kept, so that the command can be repeated.
+                Err(failure) => {
+                    note(&format!("your logins to {} were not ended", address::display(url)));
+                    failures.push(failure);
+                    continue;
+                }
             }
             if login.in_docker {
                 docker::log_out(url, &login.token);
@@ -79,10 +81,11 @@ fn revoke(url: &Url, login: &SavedLogin) -> Result<(), Failure> {
         ca_file: login.ca_file.clone(),
         tls_server_name: login.tls_server_name.clone(),
         credentials: Some(Credentials::login_token(login.token.clone())),
+        default_token: None,
         is_saved: true,
     };
     let client = connection.client()?;
     let done = block_on(async { Ok(client.call(EndOwnLogins {}).await?) })?;
     done.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
-    Ok(())
+    Failure::if_unconfirmed(&done.unconfirmed, Ok(()))
 }

@@ -24,10 +24,12 @@ pub(super) struct Report {
     pub(super) complete: Option<bool>,
     /// Whether an earlier run had finished the restore, so that this one changed nothing.
     pub(super) was_restored_before: bool,
-    /// The cluster's own policies and accounts that the restore replaced with the backup's, or removed.
+    /// The cluster's own policies and accounts that the restore replaced with the backup's. An account that the backup lacks is removed.
     pub(super) replaced: Vec<ConfigurationItem>,
     /// The cluster's own policies and accounts that the restore kept.
     pub(super) kept: Vec<ConfigurationItem>,
+    /// The newer backup whose revocations the restore applied.
+    pub(super) revocations_from: Option<String>,
     /// The steps that remain for the operator.
     pub(super) pending: Vec<String>,
     /// True unless the metadata was read and has none.
@@ -49,6 +51,7 @@ impl Report {
             was_restored_before,
             replaced,
             kept,
+            revocations_from: None,
             pending,
             has_cached_images: true,
         }
@@ -58,7 +61,7 @@ impl Report {
         let mut parts = vec![self.outcome()];
         if !self.replaced.is_empty() {
             parts.push(format!(
-                "The restore REPLACED OR REMOVED this cluster's own:{}",
+                "The restore replaced or removed this cluster's own:{}",
                 existing::list(&self.replaced)
             ));
         }
@@ -69,6 +72,12 @@ impl Report {
             let users = "A kept user has only the personal access tokens from this cluster. A user whom the backup blocks is \
                          blocked again instead.";
             parts.push(users.to_owned());
+        }
+        if let Some(newest) = &self.revocations_from {
+            parts.push(format!(
+                "The restore applied the revocations in the newer backup {newest}. A robot account whose secret was \
+                 rotated in between needs a new one: see `trow robot list`."
+            ));
         }
         if !self.pending.is_empty() {
             let steps: String = self.pending.iter().map(|step| format!("\n  - {step}")).collect();
@@ -82,9 +91,13 @@ impl Report {
 
     fn outcome(&self) -> String {
         let (name, contents) = (&self.name, summary(&self.backup));
-        let lacking = [(&self.damaged, "corrupt blob"), (&self.missing_blobs, "lost blob")];
-        let lacking = lacking.iter().filter(|(blobs, _)| !blobs.is_empty());
-        let lacking: Vec<String> = lacking.map(|(blobs, what)| pluralize(blobs.len() as u64, what)).collect();
+        let lacking = [
+            (self.damaged.len(), "corrupt blob"),
+            (self.missing_blobs.len(), "lost blob"),
+            (self.backup.incomplete_images.len(), "multi-platform image"),
+        ];
+        let lacking = lacking.into_iter().filter(|(count, _)| *count > 0);
+        let lacking: Vec<String> = lacking.map(|(count, what)| pluralize(count as u64, what)).collect();
         match (self.cluster_id, lacking.join(" and ").as_str()) {
             _ if self.was_restored_before => format!(
                 "This cluster was already restored from the backup {name}; nothing was changed. Use `trow import` \

@@ -202,7 +202,7 @@ impl fmt::Display for WaitReason {
         let list = |set: &NodeSet| set.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         match self {
             WaitReason::NoCluster => {
-                f.write_str("no peer belongs to a cluster; to create one, use --bootstrap-expect")
+                f.write_str("no peer belongs to a cluster; name a member with --join, or create an empty cluster with --bootstrap-expect")
             }
             WaitReason::TooFew { found, expect } => {
                 write!(f, "found {found} of {expect} nodes for the new cluster, including this one")

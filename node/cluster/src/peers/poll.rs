@@ -121,7 +121,7 @@ async fn request_status(peers: &Peers, node: NodeId, audit: bool, limit: Duratio
         }
         Ok(Ok(None)) => {
             if !peers.0.removed.send_replace(true) {
-                tracing::warn!(by = %node, "this node was removed from the cluster, exiting");
+                tracing::warn!(by = %node, "this node was removed from the cluster");
             }
             None
         }

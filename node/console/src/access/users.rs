@@ -134,11 +134,18 @@ async fn confirm(visit: &PageRequest, name: &str, action: &str) -> Result<Page, 
         _ => return Err(Failure::no_such_page()),
     };
     let name = visit.call(GetSsoUser { user: name.to_owned() }).await?.user.name;
+    let disabled = match action {
+        "block" => visit.call(BlockSsoUser { user: name.clone(), dry_run: true }).await?.disabled_robots,
+        _ => Vec::new(),
+    };
     let buttons = html! { (visit.change_button(label, "danger")) a.button href=(visit.link(PATH, &[("user", &name)])) { "Cancel" } };
     let main = html! {
         (trail(visit))
         h1.wrap { (label) " " bdi { (name) } "?" }
         p.lede { (effect) }
+        @for robot in &disabled {
+            (markup::remark(State::Warn, &format!("This also disables the secret of `{robot}`, which this user received")))
+        }
         (visit.form(&visit.link(PATH, &[("user", &name), ("do", action)]), "acts", buttons))
     };
     Ok(Page::new(TITLE, main).command(format!("trow sso {action} {}", markup::shell_word(&name))))
@@ -147,7 +154,7 @@ async fn confirm(visit: &PageRequest, name: &str, action: &str) -> Result<Page, 
 async fn change(visit: &PageRequest, name: &str, action: &str) -> Result<Page, Failure> {
     let user = name.to_owned();
     let (done, change) = match action {
-        "block" => ("Blocked", visit.call(BlockSsoUser { user }).await?),
+        "block" => ("Blocked", visit.call(BlockSsoUser { user, dry_run: false }).await?),
         "expire" => ("Expired", visit.call(ExpireSsoUser { user }).await?),
         "unblock" => ("Unblocked", visit.call(UnblockSsoUser { user }).await?),
         "delete" => ("Deleted", visit.call(DeleteSsoUser { user }).await?),
@@ -157,6 +164,9 @@ async fn change(visit: &PageRequest, name: &str, action: &str) -> Result<Page, F
         (trail(visit))
         h1.wrap { (done) " " bdi { (change.name) } "." }
         @for warning in &change.warnings { (markup::remark(State::Warn, warning)) }
+        @for robot in &change.disabled_robots {
+            (markup::remark(State::Warn, &format!("The secret of `{robot}` is disabled, because this user received it: rotate it")))
+        }
         @if action != "unblock" { @for robot in &change.robots {
             (markup::remark(State::Warn, &format!("This user received the secret of `{robot}`, which still works: rotate it")))
         } @for robot in &change.robots_with_unknown_recipient {

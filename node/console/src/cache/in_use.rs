@@ -29,10 +29,7 @@ pub(super) async fn section(visit: &PageRequest) -> Markup {
 
 /// Renders the result in one sentence.
 pub(crate) fn result_line(check: &CacheCheck) -> Markup {
-    markup::remark(
-        if check.complete && check.need_login == 0 { State::Up } else { State::Warn },
-        &check.summary(),
-    )
+    markup::remark(if check.complete { State::Up } else { State::Warn }, &check.summary())
 }
 
 fn result(check: &CacheCheck) -> Markup {

@@ -17,7 +17,8 @@ pub(super) async fn handle(visit: &PageRequest) -> Result<Reply, Failure> {
     let member = status.members.iter().find(|member| member.id == id);
     let member =
         member.ok_or_else(|| Failure::not_found("This node is no longer a member of the cluster"))?;
-    let (drain, remove) = (DrainMember { node: id.to_owned() }, RemoveMember { node: id.to_owned() });
+    let (drain, remove) =
+        (DrainMember { node: id.to_owned() }, RemoveMember { node: id.to_owned(), force: false });
     let (page, call) = match visit.field("do") {
         Some("leave") => (confirm_drain(visit, &status, member).json(&drain), drain.into_call()),
         Some("remove") => (confirm_remove(visit, member).json(&remove), remove.into_call()),
@@ -85,13 +86,11 @@ fn confirm_drain(visit: &PageRequest, status: &ClusterStatus, member: &MemberSta
 fn confirm_remove(visit: &PageRequest, member: &MemberStatus) -> Page {
     let name = &member.name;
     let follows = html! {
-        p.lede { "The node is removed immediately and cannot resume its membership. Blobs with no other replica are \
-            lost." }
-        @if !member.is_down() {
-            p {
-                (name) " is reachable, so its replicas can be moved first: "
-                a href=(visit.link_here(&[("do", "leave")])) { "drain it" } " instead."
-            }
+        p.lede { "The node leaves the cluster and cannot resume its membership." }
+        @if member.is_down() {
+            p { (name) " is unreachable. If it has the last replica of an image, it is not removed, and you see the list." }
+        } @else {
+            p { (name) " is reachable, so its replicas are moved first. Keep it running until it has left." }
         }
     };
     confirmation(visit, &format!("Remove {name}"), follows).command(format!("trow cluster remove {name}"))

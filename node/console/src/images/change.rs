@@ -58,7 +58,7 @@ async fn confirmation_page(visit: &PageRequest, name: &ImageName, change: Change
     let detail = detail?;
     let (is_allowed, question) = match change {
         Change::DeleteTag => (detail.may.delete_tag, confirm_delete_tag(name, &detail)),
-        Change::DeleteImage => (detail.may.delete_image, confirm_delete_image(visit, name, &detail)),
+        Change::DeleteImage => (detail.may.delete_image, confirm_delete_image(name, &detail)),
         Change::RollBack(to) => (detail.may.move_tag, confirm_rollback(visit, name, &detail, to)?),
     };
     if !is_allowed {
@@ -99,9 +99,8 @@ fn tags_fingerprint(detail: &ImageDetails) -> String {
 
 /// Warns about an immutable tag. Only an administrator can reach this page for one.
 fn immutable_warning(visit: &PageRequest, name: &ImageName, detail: &ImageDetails, change: Change) -> Markup {
-    let of_indexes = detail.listed_by.iter().flat_map(|parent| &parent.tags);
     let touched: Vec<_> = match (change, &name.reference) {
-        (Change::DeleteImage, _) => detail.image.tags.iter().chain(of_indexes).collect(),
+        (Change::DeleteImage, _) => detail.image.tags.iter().collect(),
         (_, Reference::Tag(tag)) => vec![tag],
         _ => Vec::new(),
     };
@@ -143,20 +142,13 @@ fn confirm_delete_tag(name: &ImageName, detail: &ImageDetails) -> Confirmation {
     }
 }
 
-fn confirm_delete_image(visit: &PageRequest, name: &ImageName, detail: &ImageDetails) -> Confirmation {
+fn confirm_delete_image(name: &ImageName, detail: &ImageDetails) -> Confirmation {
     let (image, (tags, count)) = (&detail.image, other_tags(name, detail));
     let is_index = image.platforms.iter().any(|platform| platform.digest != image.digest);
     let follows = html! {
         p.lede {
             @if count == 1 { "Its tag " (tags) " is also deleted. " } @else if count > 1 { "Its tags " (tags) " are also deleted. " }
             "Pulls will fail, including pulls by digest."
-        }
-        @if !detail.listed_by.is_empty() {
-            p {
-                "It is part of "
-                @for (at, parent) in detail.listed_by.iter().enumerate() { @if at > 0 { ", " } (name.other(visit, parent)) }
-                ", which can then no longer be pulled for this platform."
-            }
         }
         p {
             @if !detail.attached.is_empty() { "Attached artifacts are kept. " }

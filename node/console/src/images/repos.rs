@@ -27,8 +27,8 @@ pub(super) async fn page(visit: &PageRequest, prefix: Option<&RepoName>) -> Resu
 }
 
 fn empty(visit: &PageRequest) -> Markup {
-    let sees_all =
-        visit.may_cluster(ClusterPermission::View) || visit.permissions().rules().revision().is_none();
+    let sees_all = visit.may_cluster(ClusterPermission::View)
+        || visit.permissions().rules().is_default() && visit.permissions().may_pull_pushed();
     html! {
         h1 { @if sees_all { "There are no images yet." } @else { "There are no images that you can pull." } }
         (markup::update_notice("none"))
@@ -84,7 +84,7 @@ fn permissions_summary(visit: &PageRequest, repos: &RepositoryList) -> Markup {
     html! {
         @if !visit.is_logged_in() {
             "Anyone can pull " @if repos.total == 1 { "it." } @else { "these." }
-            @if visit.permissions().rules().revision().is_some() { " Log in to see any private repositories." }
+            @if !visit.permissions().rules().is_default() { " Log in to see any private repositories." }
         } @else if pushed == 0 {
             "You cannot push to any of " (which) "."
         } @else if pushed == repos.repos.len() {

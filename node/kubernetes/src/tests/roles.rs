@@ -27,7 +27,8 @@ async fn roles_are_followed_while_kubernetes_is_an_issuer_and_hold_while_the_api
     let rule = json!({ "apiGroups": ["trow.io"], "resources": ["repositories"], "verbs": ["pull"] });
     api.put(&format!("{RBAC}/clusterroles/pull"), json!({ "metadata": { "name": "pull" }, "rules": [rule] }));
     bind(&api, "first");
-    let rules = CurrentRules::new(metadata.clone(), AnonymousLimits { pull: true, push: false }, None);
+    let limits = AnonymousLimits { pull: true, push: false };
+    let rules = CurrentRules::new(metadata.clone(), limits, limits, None);
     let task =
         tokio::spawn(RoleWatch::new(Kubernetes::of_fake(&api, 0), metadata.clone(), rules, true).run());
     let propose = async |command| {

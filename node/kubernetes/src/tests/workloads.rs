@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use serde_json::{Value, json};
 use trow_api_oci::workloads::{ImageUse, Users};
+use trow_api_policy::retention::immutable::ImmutableTags;
 use trow_api_policy::retention::plan::{Clock, plan};
 use trow_api_policy::retention::{RetentionPolicy, running};
 use trow_api_spec::manifest::parse::parse;
@@ -81,7 +82,7 @@ async fn a_pod_protects_its_tag_and_every_index_with_its_platform_manifest() {
     let rules = RetentionPolicy::parse("{version: 1, delete: [{repos: [app], tags: ['*'], untagged: true}]}")
         .unwrap();
     let (view, clock) = (metadata.local(), Clock { now: SystemTime::now(), grace: Duration::ZERO });
-    let due = plan(&view, &rules, &app(), clock).unwrap().due;
+    let due = plan(&view, &rules, &ImmutableTags::load(&view).unwrap(), &app(), clock).unwrap().due;
     assert_eq!(due.iter().map(|due| due.reference.to_string()).collect::<Vec<_>>(), ["unused"]);
     let users = running::workloads(&view, &app(), &builds[2].parse().unwrap()).unwrap();
     assert!(users.iter().any(|one| one.users == ["Pod shop/build-2"]), "{users:?}");

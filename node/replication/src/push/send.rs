@@ -16,17 +16,19 @@ use trow_api_spec::manifest::media_type::INDEX;
 use trow_cache::upstream::UpstreamError;
 use trow_cache::upstream::remote::Remote;
 use trow_raft_consensus::blocking;
-use trow_raft_types::{Digest, Reference};
+use trow_raft_state::replication::QueueRow;
+use trow_raft_state::{StateError, View};
+use trow_raft_types::{Digest, Reference, RepoName};
 
+use super::record::{self, MOVED};
 use super::signatures::{self, Overlap};
 use super::{Outcome, Pusher, selection};
 use crate::context::DOWNLOADS;
 use crate::error::CopyError;
-use crate::repository::{DEPTH_MAX, Repo};
+use crate::repository::{DEPTH_MAX, Repo, twice};
 
 /// The number of bytes that are sent at a time. More would make a slow upload look idle.
 const PIECE: usize = 16 << 10;
-const MOVED: &str = "the tag has moved at the remote, to an image that may be newer";
 
 impl Pusher {
     /// Handles a queued reference, and removes its row.
@@ -34,19 +36,77 @@ impl Pusher {
         &self,
         repo: &Repo,
         reference: &Reference,
-        revision: u64,
+        queued: &QueueRow,
     ) -> Result<(), CopyError> {
+        let completes = Some(queued.revision);
         let Some(digest) = image::resolve(&repo.view(), &repo.local, reference)? else {
-            return self.settle(&repo.local, reference.clone(), Outcome::default(), Some(revision)).await;
+            return self.settle(&repo.local, reference.clone(), Outcome::default(), completes).await;
         };
         let item = repo.item(reference.clone());
-        if self.is_overwriting()? && !self.is_confirmed(&item, &digest) {
-            self.forced.lock().insert(item.clone());
+        if queued.is_approved {
+            self.confirmed.lock().remove(&item);
         }
-        if matches!(reference, Reference::Tag(_)) && !self.is_confirmed(&item, &digest) {
-            self.image(repo, reference, digest).await?;
+        if !self.is_confirmed(&item, &digest) {
+            let is_requested = queued.is_approved || self.requested.lock().contains(&item);
+            let had_expired = queued.reason.contains(&record::expired_reason(&digest));
+            if !is_requested && self.has_expired(repo, reference, digest, had_expired).await? {
+                return self.report_expired(repo, reference, digest, completes).await;
+            }
+            if matches!(reference, Reference::Tag(_)) {
+                self.image(repo, reference, digest).await?;
+            }
         }
-        self.confirm(repo, reference, digest, Some(revision)).await
+        self.confirm(repo, reference, digest, completes).await?;
+        self.requested.lock().remove(&item);
+        Ok(())
+    }
+
+    /// Returns whether the remote has deleted a tag that the rule pushed, or the image of an attachment. One that
+    /// `had_expired` at the last attempt stays so until the remote confirms that it has it.
+    async fn has_expired(
+        &self,
+        repo: &Repo,
+        reference: &Reference,
+        digest: Digest,
+        had_expired: bool,
+    ) -> Result<bool, CopyError> {
+        let (view, rule) = (repo.view(), self.rule.row()?);
+        let was_pushed = |reference: &Reference, digest: Digest| {
+            record::pushed(&view, &rule, &repo.local, reference).map(|pushed| pushed == Some(digest))
+        };
+        let (image, is_image_pushed) = match subject(&view, &repo.local, reference, &digest)? {
+            Some(subject) => (Reference::Digest(subject), was_pushed(&Reference::Digest(subject), subject)?),
+            None => (reference.clone(), false),
+        };
+        if !had_expired && !is_image_pushed && !was_pushed(reference, digest)? {
+            return Ok(false);
+        }
+        drop(view);
+        let remote = repo.remote()?;
+        match twice(|| async { Ok(remote.resolve(&repo.source, &image).await?) }).await {
+            Err(_) if had_expired => Ok(true),
+            found => Ok(found?.is_none()),
+        }
+    }
+
+    async fn report_expired(
+        &self,
+        repo: &Repo,
+        reference: &Reference,
+        digest: Digest,
+        completes: Option<u64>,
+    ) -> Result<(), CopyError> {
+        if !record::is_kept(&repo.view())? {
+            let (name, image) = (&self.rule.rule.name, repo.item(reference.clone()));
+            return Err(CopyError::Rejected(format!(
+                "{}: to push it, run `trow replication approve {name} {image}`",
+                record::expired_reason(&digest)
+            )));
+        }
+        let outcome = Outcome { digest: Some(digest), is_expired: true, ..Outcome::default() };
+        self.settle(&repo.local, reference.clone(), outcome, completes).await?;
+        self.expired.lock().insert(repo.item(reference.clone()), (digest, Instant::now()));
+        Ok(())
     }
 
     /// Pushes the image of a tag with its attachments, but not the tag.
@@ -91,7 +151,7 @@ impl Pusher {
                 Reference::Tag(_) => outcome.is_pushed = self.tag(repo, reference, digest, earlier).await?,
                 Reference::Digest(_) => self.referrer(repo, digest).await?,
             }
-            self.forced.lock().remove(&item);
+            self.expired.lock().remove(&item);
             self.confirmed.lock().insert(item, (digest, Instant::now()));
         }
         drop(guard);
@@ -116,8 +176,9 @@ impl Pusher {
         match signatures::compare(repo, tag, &digest).await? {
             Overlap::Replaceable if self.is_moved_there(repo, tag, (digest, earlier)).await? => {
                 return Err(CopyError::Rejected(format!(
-                    "{MOVED}: to overwrite it, run `trow replication run {}`",
-                    self.rule.rule.name
+                    "{MOVED}: to overwrite it, run `trow replication approve {} {}`",
+                    self.rule.rule.name,
+                    repo.item(tag.clone())
                 )));
             }
             Overlap::Replaceable => {}
@@ -135,35 +196,27 @@ impl Pusher {
         Ok(true)
     }
 
-    /// Returns whether someone else, such as a promoted site, has set a tag that differs at the remote. `earlier` is the
-    /// digest that was last confirmed for it.
+    /// Returns whether someone else, such as a promoted site, has set the tag at the remote, and no administrator has
+    /// approved overwriting it. `earlier` is the digest that was last confirmed for it.
     async fn is_moved_there(
         &self,
         repo: &Repo,
         reference: &Reference,
         (digest, earlier): (Digest, Option<Digest>),
     ) -> Result<bool, CopyError> {
-        let (item, rule) = (repo.item(reference.clone()), self.rule.row()?);
-        let Reference::Tag(tag) = reference else { return Ok(false) };
-        if self.forced.lock().contains(&item) {
+        let is_approved = repo
+            .view()
+            .queued(self.rule.id, &repo.item(reference.clone()))?
+            .is_some_and(|row| row.is_approved);
+        // Signatures were compared by their content.
+        if is_approved || matches!(reference, Reference::Tag(tag) if Subject::of_tag(tag, &digest).is_some())
+        {
             return Ok(false);
         }
-        let found = repo.remote()?.resolve(&repo.source, reference).await?.map(|found| found.digest);
-        let Some(found) = found.filter(|found| *found != digest && Some(*found) != earlier) else {
-            return Ok(false);
-        };
-        let view = repo.view();
-        let row = view.tag(&repo.local, tag)?.ok_or(CopyError::Stale)?;
-        // A pass that ends with failures has pushed only the other tags.
-        let queued = view.queued(self.rule.id, &item)?;
-        let has_failed = queued.is_some_and(|row| !row.reason.is_empty() && !row.reason.contains(MOVED));
-        let is_unchanged = row.at < if has_failed { rule.last_complete_pass() } else { rule.caught_up_at };
-        // An image that this site has never had may be newer than its own. Signatures are compared by their content.
-        let is_known = Subject::of_tag(tag, &digest).is_some()
-            || row.history.iter().any(|earlier| earlier.digest == found)
-            || view.manifest(&repo.local, &found)?.is_some()
-            || view.deleted(&repo.local, &found)?.is_some();
-        Ok(is_unchanged || !is_known)
+        let remote = repo.remote()?;
+        let found = twice(|| async { Ok(remote.resolve(&repo.source, reference).await?) }).await?;
+        let own = record::pushed(&repo.view(), &self.rule.row()?, &repo.local, reference)?;
+        Ok(found.is_some_and(|found| ![Some(digest), earlier, own].contains(&Some(found.digest))))
     }
 
     async fn referrer(&self, repo: &Repo, digest: Digest) -> Result<(), CopyError> {
@@ -222,13 +275,29 @@ impl Pusher {
                     .await?;
             self.whole.lock().insert(item);
             if !is_there || bytes > 0 {
-                let outcome = Outcome { digest: Some(digest), is_pushed: !is_there, bytes };
+                let outcome =
+                    Outcome { digest: Some(digest), is_pushed: !is_there, is_expired: false, bytes };
                 self.settle(&repo.local, reference, outcome, None).await?;
             }
             Ok(is_listed)
         }
         .boxed()
     }
+}
+
+/// Returns the image in the same repository that a reference is attached to, if any.
+fn subject(
+    view: &View,
+    repo: &RepoName,
+    reference: &Reference,
+    digest: &Digest,
+) -> Result<Option<Digest>, StateError> {
+    let subject = match reference {
+        Reference::Tag(tag) => Subject::of_tag(tag, digest).and_then(|subject| subject.digest()),
+        Reference::Digest(_) => view.manifest(repo, digest)?.and_then(|row| row.subject),
+    };
+    let Some(subject) = subject else { return Ok(None) };
+    Ok(view.manifest(repo, &subject)?.map(|_| subject))
 }
 
 /// Waits until no other task on this node is pushing the named thing to the remote's repository.

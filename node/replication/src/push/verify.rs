@@ -12,7 +12,7 @@ use trow_raft_state::StateError;
 use trow_raft_types::{Digest, Reference};
 
 use super::signatures::{self, Overlap};
-use super::{Pusher, selection, send};
+use super::{Pusher, record, selection, send};
 use crate::error::CopyError;
 use crate::repository::Repo;
 use crate::verify::{REFERENCES_AT_ONCE, Verdict, Verification};
@@ -74,7 +74,13 @@ async fn check(
         Ok::<_, StateError>(Vec::from_iter(image::with_descendants(&reader.view(), &reader.local, [digest])?))
     })
     .await?;
+    // The rule of a preview has no row.
+    let is_expired = || {
+        let is_expired = |rule| record::is_expired(&repo.view(), &rule, &repo.local, reference, &digest);
+        repo.rule.row().map_or(Ok(false), is_expired)
+    };
     match theirs {
+        None if is_expired()? => missing = Some("the remote has deleted it".to_owned()),
         None => missing = Some("it has not been pushed".to_owned()),
         Some(other) if other != digest => {
             missing = Some(format!("it is {digest} here, and {other} at the remote"))

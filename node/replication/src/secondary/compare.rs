@@ -8,7 +8,7 @@ use trow_api_admin::text::pluralize;
 use trow_api_admin::types::secondary::{Loss, Losses, SiteRole};
 use trow_api_oci::records::Record as _;
 use trow_raft_consensus::blocking;
-use trow_raft_state::StateError;
+use trow_raft_state::{StateError, View};
 use trow_raft_types::replication::{PrimaryPosition, RuleStep, SecondaryStep};
 use trow_raft_types::{Digest, Reference, RepoName};
 
@@ -28,6 +28,8 @@ pub(super) struct Repositories {
     /// Those with the same inventory.
     pub(super) same: BTreeSet<RepoName>,
     pub(super) differing: BTreeSet<RepoName>,
+    /// The state of this site that was compared.
+    pub(super) view: View,
 }
 
 impl Repositories {
@@ -40,7 +42,7 @@ impl Repositories {
                 if theirs.remove(&repo) == Some(hash) { &mut same } else { &mut differing }.insert(repo);
             }
             differing.extend(theirs.into_keys());
-            Ok(Repositories { same, differing })
+            Ok(Repositories { same, differing, view })
         })
         .await
     }

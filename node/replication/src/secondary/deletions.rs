@@ -152,21 +152,27 @@ impl Follower {
         // On a full disk, no image arrives until the deletions have freed space.
         let is_copying = self.rule.full_disk()?.is_none();
         for Extras { repo, deletable, still_tagged, had_queue, .. } in all {
-            let (now, since, reader) =
-                (repo.view().applied()?, before.get(&repo.local).copied(), repo.clone());
+            let (now, reader) = (repo.view().applied()?, repo.clone());
+            let found = |reference: &Reference| {
+                let item = repo.item(reference.clone());
+                let at = before.get(&item).copied().unwrap_or(now);
+                (item, at)
+            };
+            if had_queue {
+                deferred.extend(still_tagged.iter().map(found));
+            }
+            let due: Vec<_> = deletable.values().flatten().map(found).collect();
+            let since = due.iter().map(|(_, at)| *at).min().unwrap_or(now);
             // The images that replace the deleted ones must arrive first. Those of later passes need not.
             let oldest = blocking(move || oldest_queued(&reader)).await?;
-            if is_copying && oldest.is_some_and(|oldest| oldest <= since.unwrap_or(now)) {
-                deferred.insert(repo.local, since.unwrap_or(now));
+            if is_copying && oldest.is_some_and(|oldest| oldest <= since) {
+                deferred.extend(due);
                 continue;
             }
             for references in deletable.into_values() {
                 self.progress.lock().has_acknowledged = false;
                 let deletions = stream::iter(references).map(|reference| delete(&repo, reference));
                 deletions.buffer_unordered(DELETIONS_AT_ONCE).try_collect::<()>().await?;
-            }
-            if had_queue && !still_tagged.is_empty() {
-                deferred.insert(repo.local, now);
             }
         }
         self.progress.lock().deferred = deferred;

@@ -100,8 +100,10 @@ impl Follower {
 
     /// Returns the repositories that differ, have queued items, or were never compared.
     async fn repositories_to_list(&self) -> Result<BTreeSet<RepoName>, CopyError> {
-        let Repositories { same, mut differing } = Repositories::compare(&self.rule, &self.primary).await?;
-        let (view, id) = (self.rule.cx.metadata.local(), self.rule.id);
+        // In a later view, a repository could be neither equal nor queued, because a copy has just finished.
+        let Repositories { same, mut differing, view } =
+            Repositories::compare(&self.rule, &self.primary).await?;
+        let id = self.rule.id;
         blocking(move || {
             differing.extend(view.expected_repos(id)?.into_iter().filter(|repo| !same.contains(repo)));
             for repo in same {

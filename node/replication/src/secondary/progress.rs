@@ -6,8 +6,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use trow_raft_state::replication::{Lane, RuleRow};
-use trow_raft_types::RepoName;
-use trow_raft_types::replication::{RuleStep, SecondaryStep};
+use trow_raft_types::replication::{RuleStep, SecondaryStep, WorkItem};
 
 use super::Follower;
 use crate::error::CopyError;
@@ -19,8 +18,8 @@ const PASSES_MAX: usize = 64;
 pub(super) struct Progress {
     /// The passes that have found all differences, oldest first.
     passes: VecDeque<Pass>,
-    /// The repositories whose deletions wait for their queue, each with the log index at which that began.
-    pub(super) deferred: HashMap<RepoName, u64>,
+    /// The deletions that wait for the queue of their repository, each with the log index at which it was first found.
+    pub(super) deferred: HashMap<WorkItem, u64>,
     /// Whether this leader has started a pass.
     pub(super) has_started: bool,
     /// Whether this site has acknowledged all changes that it has found.
@@ -86,7 +85,7 @@ mod tests {
         let mut progress = Progress::default();
         [(1000, 10), (2000, 20), (3000, 30)].into_iter().for_each(|(at, through)| progress.add(at, through));
         assert_eq!(progress.take_complete(10), None);
-        progress.deferred.insert("a".parse().unwrap(), 20);
+        progress.deferred.insert(WorkItem::listing(&"a".parse().unwrap()), 20);
         assert_eq!(progress.take_complete(25), Some(1000));
         progress.deferred.clear();
         assert_eq!(progress.take_complete(25), Some(2000));

@@ -33,7 +33,7 @@ async fn compare(verification: &Verification, shared: &dyn SharedState) -> Resul
         };
         verification.report(difference.name, verdict).await;
     }
-    let Repositories { same, differing } = Repositories::compare(&verification.rule, primary).await?;
+    let Repositories { same, differing, .. } = Repositories::compare(&verification.rule, primary).await?;
     let names = same
         .into_iter()
         .map(|name| (name, None))

@@ -61,7 +61,7 @@ impl Engine {
             (_, None) => pass::list(repo, queued).await,
             (Engine::Pull, Some(reference)) => copy::handle(repo, reference, queued).await,
             (Engine::Secondary(follower), Some(reference)) => follower.copy(repo, reference).await,
-            (Engine::Push(pusher), Some(reference)) => pusher.send(repo, reference, queued.revision).await,
+            (Engine::Push(pusher), Some(reference)) => pusher.send(repo, reference, queued).await,
         }
     }
 }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use trow_api_admin::pod_name::ordinal;
+use trow_api_policy::duration::{self, InvalidDuration};
 use trow_auth::{sso, users};
 use trow_kubernetes::Webhooks;
 use trow_raft_types::limits::VOTERS_MAX;
@@ -25,6 +26,16 @@ const ZONE_MAX: usize = 253;
 const STOP_MIN: Duration = Duration::from_secs(15);
 /// The maximum time between two rechecks of a single sign-on user.
 const RECHECK_INTERVAL_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// The durations that may be months, so that `m` is not clearly minutes.
+const PERIODS: [&str; 6] = [
+    "gc.grace",
+    "cluster.rollback_window",
+    "audit.keep",
+    "scrub.interval",
+    "auth.sso.max_login_age",
+    "auth.sso.max_token_ttl",
+];
 
 /// Checks all constraints.
 pub(super) fn all(config: &Config, r: &mut Reader) {
@@ -70,7 +81,7 @@ fn tokens(auth: &Auth, r: &mut Reader) {
         );
     }
     if auth.sso.max_login_age.is_some_and(|age| age.is_zero()) {
-        r.problem("auth.sso.max_login_age", "must be more than 0s: for no limit, remove the setting");
+        r.problem("auth.sso.max_login_age", "must be more than 0s: for the default, remove the setting");
     }
     if auth.max_token_ttl.is_zero() {
         r.problem("auth.sso.max_token_ttl", "must be more than 0s, or tokens expire immediately");
@@ -144,15 +155,6 @@ fn cluster(config: &Config, r: &mut Reader) {
 
 fn listeners(config: &Config, r: &mut Reader) {
     let listen = config.server.listen;
-    let users = config.auth.has_users();
-    if !listen.ip().is_loopback() && !users && !config.auth.anonymous_push {
-        let why = format!(
-            "server.listen is the non-loopback address {listen} and no users are configured, so anyone could push. \
-             Set auth.htpasswd (an empty file is enough for robot accounts and OIDC), set auth.anonymous_push = \
-             true, or listen on loopback"
-        );
-        r.problem("auth.anonymous_push", why);
-    }
     if config.auth.anonymous_push && !config.auth.anonymous_pull {
         let why = "anonymous push requires anonymous pull: set this to true, or auth.anonymous_push to false";
         r.problem("auth.anonymous_pull", why);
@@ -171,6 +173,11 @@ fn listeners(config: &Config, r: &mut Reader) {
 }
 
 fn timers(config: &Config, r: &mut Reader) {
+    let is_ambiguous = |(key, text): &(&str, &str)| PERIODS.contains(key) && duration::is_ambiguous(text);
+    let ambiguous: Vec<String> = r.texts().filter(is_ambiguous).map(|(key, _)| key.to_owned()).collect();
+    for key in ambiguous {
+        r.problem(&key, InvalidDuration::Ambiguous.to_string());
+    }
     if config.server.shutdown_timeout < STOP_MIN {
         let why = "must be at least 15s: the last 10s of a shutdown are reserved for handing over leadership and uploads";
         r.problem("server.shutdown_timeout", why);

@@ -11,9 +11,6 @@ use trow_tls::{pem, watch};
 use super::reader::{ConfigError, Reader, format_key};
 use super::tree::Config;
 
-/// The durations that are usually days or months, so that `m` is probably not meant as minutes.
-const LONG_PERIODS: [&str; 4] =
-    ["audit.keep", "scrub.interval", "auth.sso.max_login_age", "auth.sso.max_token_ttl"];
 /// The durations that are usually much shorter than a month, so that `M` is probably meant as minutes.
 const SHORT_PERIODS: [&str; 13] = [
     "server.shutdown_timeout",
@@ -75,13 +72,8 @@ fn secret_with_bom(key: &str, path: &str) -> Option<String> {
 }
 
 fn unclear_unit(key: &str, text: &str) -> Option<String> {
-    if LONG_PERIODS.contains(&key) && duration::is_ambiguous(text) {
-        Some(format!("the m in {text:?} means minutes: write `months`, or `min` if that is intended"))
-    } else if SHORT_PERIODS.iter().any(|short| key.ends_with(short)) {
-        duration::month_warning(text)
-    } else {
-        None
-    }
+    SHORT_PERIODS.iter().find(|short| key.ends_with(**short))?;
+    duration::month_warning(text)
 }
 
 /// Returns the settings that have no effect, each with the reason.

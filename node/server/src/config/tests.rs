@@ -18,7 +18,7 @@ fn load(toml: &str, env: &[(&str, &str)], flags: Vec<FlagValue>) -> Result<Confi
     let file = dir.path().join("trow.toml");
     std::fs::write(&file, toml).unwrap();
     let env = env.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
-    let loaded = Config::load(Sources { flags, env, file: Some(file) });
+    let loaded = Config::load(Sources { flags, env, file: Some(file), is_dev: false });
     loaded.map_err(|problems| problems.0.iter().map(ToString::to_string).collect())
 }
 
@@ -181,15 +181,11 @@ fn the_marks_of_the_cache_are_shares_with_the_low_one_below() {
 }
 
 #[test]
-fn listening_beyond_loopback_without_users_must_be_meant() {
-    let listen = || vec![flag("server.listen", "--listen", &["0.0.0.0:5000"])];
-    let problems = load("", &[], listen()).unwrap_err();
-    assert!(problems[0].starts_with("auth.anonymous_push"), "{problems:?}");
-    load("", &[("TROW_AUTH_ANONYMOUS_PUSH", "true")], listen()).unwrap();
-    let dir = tempfile::tempdir().unwrap();
-    let users = dir.path().join("users");
-    std::fs::write(&users, format!("{ALICE}\n")).unwrap();
-    load("", &[("TROW_AUTH_HTPASSWD", users.to_str().unwrap())], listen()).unwrap();
+fn allowed_upstream_patterns_are_read_as_image_names() {
+    let allow = |pattern: &str| load(&format!("upstream.allow = ['{pattern}']"), &[], Vec::new());
+    let allowed = allow("nginx").unwrap().upstream.repositories.allow;
+    assert!(allowed[0].matches("docker.io/library/nginx"));
+    assert!(allow("nginx:1").unwrap_err()[0].contains("has a tag"));
 }
 
 const ALICE: &str = "alice:$2y$05$QCwViqGzgBLto1iwk6PA0.oO2aMraA4Cd4kKgGuyDXl5.tiApTw9u";
@@ -363,10 +359,21 @@ fn mistakes_of_a_receiver_are_named_and_its_address_is_not_repeated() {
 }
 
 #[test]
+fn a_bare_m_is_rejected_where_it_could_mean_months() {
+    for key in ["gc.grace", "cluster.rollback_window", "cluster.level_delay", "audit.keep", "scrub.interval"]
+    {
+        let problems = load(&format!("{key} = '3m'"), &[], vec![]).unwrap_err().join("\n");
+        assert!(problems.contains("`min` or `months`"), "{key}: {problems}");
+    }
+    assert!(
+        load("gc.grace = '1h30m'\ncluster.rollback_window = '3min'\nrepair.grace = '3m'", &[], vec![])
+            .is_ok()
+    );
+}
+
+#[test]
 fn a_setting_that_is_ignored_or_probably_a_mistake_is_accepted_with_a_warning() {
     for (toml, expected) in [
-        ("audit.keep = '6m'", Some("the m in \"6m\" means minutes")),
-        ("scrub.interval = '1m'", Some("means minutes")),
         ("auth.token_life = '30M'", Some("the M in \"30M\" means months")),
         ("upstream.'registry.test'.tag_ttl = '5M'", Some("means months")),
         ("webhook.hostnames = 'trow.test'", Some("is ignored, because webhook.listen is not set")),

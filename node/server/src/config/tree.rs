@@ -137,6 +137,8 @@ pub struct Cluster {
     pub bootstrap_with_blobs: bool,
     /// A recovered cluster that this node leaves its own for, if both have the same origin.
     pub join_recovered: Option<trow_raft_types::ClusterId>,
+    /// Whether a node that was removed from its cluster joins it with a new ID when it starts.
+    pub rejoin: bool,
     /// The delay after the last node is upgraded before the feature level is raised.
     pub rollback_window: Duration,
     /// Addresses to dial instead of the members' advertised ones, by node name.
@@ -204,7 +206,7 @@ pub struct Auth {
 }
 
 impl Auth {
-    /// Returns whether users are configured, so that anonymous clients cannot push by default.
+    /// Returns whether users are configured.
     pub fn has_users(&self) -> bool {
         self.htpasswd.is_some() || self.sso.client_secret_file.is_some()
     }
@@ -223,6 +225,8 @@ pub struct CacheSettings {
     pub warm_running: bool,
     /// The upstream repositories that are neither checked nor fetched for being in use.
     pub check_ignore: Vec<trow_api_spec::pattern::Pattern>,
+    /// The account with which the Kubernetes nodes pull.
+    pub check_as: Option<String>,
 }
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -241,7 +245,7 @@ impl Config {
             hostnames: r.or("server.hostnames", Vec::new()),
             trusted_proxies: r.or("server.trusted_proxies", Vec::new()),
             tls: tls(r, TlsListener::Server),
-            shutdown_timeout: r.or("server.shutdown_timeout", Duration::from_secs(30)),
+            shutdown_timeout: r.or("server.shutdown_timeout", 10 * MINUTE),
             console: r.or("server.console", true),
         };
         let ops_listen = r.or("ops.listen", loopback(5002));
@@ -254,6 +258,13 @@ impl Config {
             client_names: r.or("webhook.client_names", Vec::new()),
             max_staleness: r.or("webhook.max_staleness", 5 * MINUTE),
         };
+        let kubernetes = trow_kubernetes::Settings {
+            statefulset: r.or("kubernetes.statefulset", String::new()),
+            pod: r.or("kubernetes.pod", String::new()),
+            namespace: r.or("kubernetes.namespace", String::new()),
+            roles: r.or("kubernetes.roles", true),
+            webhooks: r.optional("kubernetes.webhooks").filter(|path: &PathBuf| !path.as_os_str().is_empty()),
+        };
         let cluster = Cluster {
             name: r.optional("cluster.name").unwrap_or_else(host_name),
             zone: r.or("cluster.zone", String::new()),
@@ -264,7 +275,9 @@ impl Config {
             bootstrap_expect: r.optional("cluster.bootstrap_expect"),
             bootstrap_with_blobs: r.or("cluster.bootstrap_with_blobs", false),
             join_recovered: r.optional("cluster.join_recovered"),
-            rollback_window: r.or("cluster.rollback_window", Duration::ZERO),
+            // A StatefulSet starts only the Pods that are wanted as members.
+            rejoin: r.or("cluster.rejoin", !kubernetes.statefulset.is_empty()),
+            rollback_window: r.or("cluster.rollback_window", 24 * HOUR),
             dial: r.map("cluster.dial"),
         };
         let raft = Raft {
@@ -298,13 +311,6 @@ impl Config {
             },
             max_token_ttl: r.or("auth.sso.max_token_ttl", 365 * 24 * HOUR),
         };
-        let kubernetes = trow_kubernetes::Settings {
-            statefulset: r.or("kubernetes.statefulset", String::new()),
-            pod: r.or("kubernetes.pod", String::new()),
-            namespace: r.or("kubernetes.namespace", String::new()),
-            roles: r.or("kubernetes.roles", true),
-            webhooks: r.optional("kubernetes.webhooks").filter(|path: &PathBuf| !path.as_os_str().is_empty()),
-        };
         Config {
             data_dir,
             server,
@@ -318,7 +324,7 @@ impl Config {
             gc_grace: r.or("gc.grace", 24 * HOUR),
             uploads,
             gc_interval: r.or("gc.interval", HOUR),
-            retention_running: r.or("retention.running", false),
+            retention_running: r.or("retention.running", !kubernetes.statefulset.is_empty()),
             scrub: ScrubSettings {
                 interval: r.or("scrub.interval", 30 * 24 * HOUR),
                 rate: r.or("scrub.rate", ByteRate(20 << 20)).0,
@@ -339,6 +345,7 @@ impl Config {
                 read_cache_size: r.or("cache.read_cache_size", Percent(25)),
                 warm_running: r.or("cache.warm_running", false),
                 check_ignore: r.or("cache.check_ignore", Vec::new()),
+                check_as: r.optional("cache.check_as"),
             },
             kubernetes,
             upstream: upstream::read(r),

@@ -2,9 +2,12 @@
 //!
 //! A host's table inherits unset values from `[upstream]`.
 
+mod patterns;
+
 use std::path::PathBuf;
 
 use trow_api_spec::Host;
+use trow_api_spec::pattern::Pattern;
 use trow_cache::upstream::{HostSettings, RepositoryFilter, UpstreamSettings, credentials};
 use trow_raft_types::RepoName;
 use trow_tls::trusted_certificates;
@@ -21,14 +24,15 @@ const CONCURRENCY_MAX: u64 = 10_000;
 pub(super) fn read(r: &mut Reader) -> UpstreamSettings {
     let default = UpstreamSettings::default();
     let everybody = shared(r, &["upstream"], &default.defaults);
+    let tables = Vec::from_iter(r.tables("upstream"));
     let mut settings = UpstreamSettings {
         offline: r.or("upstream.offline", default.offline),
-        repositories: repositories(r, &["upstream"]),
+        repositories: repositories(r, &["upstream"], |pattern| patterns::global(pattern, &tables)),
         defaults: everybody,
         prefixes: r.map("prefixes"),
         ..default
     };
-    for table in r.tables("upstream") {
+    for table in tables {
         let own = host(r, &table, &settings.defaults);
         let key = format_key(&["upstream".to_owned(), table.clone()]);
         match table.parse::<Host>() {
@@ -70,17 +74,30 @@ fn host(r: &mut Reader, host: &str, everybody: &HostSettings) -> HostSettings {
         allow_private: r.at(&path("allow_private")).unwrap_or(false),
         ca: file(r, &path("ca")).unwrap_or(None),
         realms: r.at(&path("realms")).unwrap_or_default(),
-        repositories: repositories(r, &at),
+        repositories: repositories(r, &at, |pattern| patterns::of_host(host, pattern)),
         ..shared(r, &at, everybody)
     }
 }
 
-fn repositories(r: &mut Reader, at: &[&str]) -> RepositoryFilter {
+/// Reads the allow and deny lists. `normalize` turns a pattern into the form that names are matched in.
+fn repositories(
+    r: &mut Reader,
+    at: &[&str],
+    normalize: impl Fn(&str) -> Result<Pattern, patterns::Unmatchable>,
+) -> RepositoryFilter {
     let path = |key: &str| at.iter().chain(&[key]).map(|part| (*part).to_owned()).collect::<Vec<_>>();
+    let mut list = |key: &str| {
+        let written = r.at::<Vec<Pattern>>(&path(key))?;
+        let read = |pattern: &Pattern| {
+            let normalized = normalize(&pattern.to_string());
+            normalized.map_err(|why| r.problem(format_key(&path(key)), format!("\"{pattern}\" {why}"))).ok()
+        };
+        Some(written.iter().filter_map(read).collect())
+    };
     let default = RepositoryFilter::default();
     RepositoryFilter {
-        allow: r.at(&path("allow")).unwrap_or(default.allow),
-        deny: r.at(&path("deny")).unwrap_or(default.deny),
+        allow: list("allow").unwrap_or(default.allow),
+        deny: list("deny").unwrap_or(default.deny),
     }
 }
 

@@ -10,6 +10,7 @@ use trow_admin::browse::{Browse, Repositories};
 use trow_admin::cache::Cache;
 use trow_admin::images::Images;
 use trow_admin::images::gc::Gc;
+use trow_admin::lost::LostManifests;
 use trow_admin::policy::{ImagePolicy, PolicyWarnings};
 use trow_admin::recovery::Recovery;
 use trow_admin::recovery::replaced::ReplacedPolicyWarnings;
@@ -68,14 +69,20 @@ pub(super) fn state(
     let members: Arc<dyn Members> = Arc::new(ClusterMembers::new(cluster, content));
     let images = applier.images.clone();
     let browse = Browse::new(metadata.clone(), content.gc.deletion_enabled);
+    let lost = LostManifests::new(metadata.clone(), settings.sparse);
     let warning_sources: Vec<Arc<dyn WarningSource>> = vec![
         Arc::new(MemberWarnings),
+        Arc::new(lost.clone()),
         Arc::new(sso),
         Arc::new(content.scans.clone()),
         Arc::new(content.trust_roots.clone()),
         Arc::new(content.cooldowns.clone()),
         Arc::new(content.replication.clone()),
         Arc::new(ReplacedPolicyWarnings),
+        Arc::new(trow_admin::AccessWarnings {
+            auth: applier.auth.clone(),
+            registries: content.registries.clone(),
+        }),
         Arc::new(DeclarationHealth(metadata.clone())),
         Arc::new(PolicyWarnings::new(content.explainer.clone())),
     ];
@@ -115,7 +122,7 @@ pub(super) fn state(
             explainer: content.explainer.clone(),
         }),
         warming: Arc::new(Warming {
-            warmer: Warmer::new(with_imports(metadata, &content.blobs, content.cache.without_read_cache()))
+            warmer: Warmer::new(with_imports(metadata, &content.blobs, content.cache.for_warming()))
                 .with_signatures(content.signatures.clone()),
             all_nodes: AllNodes { state: metadata.into(), cache: content.cache.clone() },
             hostnames: settings.hostnames.clone(),
@@ -131,6 +138,7 @@ pub(super) fn state(
             blobs: content.blobs.clone(),
             grace: content.gc.grace,
             registries: content.registries.clone(),
+            lost,
         }),
         recovery: Arc::new(Recovery {
             restore: Restore {

@@ -41,6 +41,18 @@ pub(super) fn start(
     tasks: &mut JoinSet<()>,
 ) {
     let file = config.cluster.dir.join(ADMIN_TOKEN);
+    let is_new = cluster.metadata.local().cluster().is_ok_and(|cluster| cluster.is_none());
+    if is_new && !config.auth.anonymous_push {
+        let (address, token) = (config.server.listen, file.display());
+        let address = if address.ip().is_unspecified() {
+            format!("HOST:{}", address.port())
+        } else {
+            address.to_string()
+        };
+        tracing::info!(
+            "pushing requires a login: run `docker login -u admin --password-stdin {address} < {token}`"
+        );
+    }
     tasks.spawn(admin_token::watch(auth.clone(), file, cluster.problems.clone(), closing.clone()));
     tasks.spawn(auth.clone().run());
 }

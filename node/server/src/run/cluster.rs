@@ -27,6 +27,8 @@ pub(super) struct Cluster {
     pub rules: CurrentRules,
     /// The audit log.
     pub audit: Arc<Audit>,
+    /// The users in `auth.htpasswd`.
+    pub users: Option<trow_api_oci::auth::Users>,
     /// This node's readiness, for its status.
     pub readiness: Readiness,
     /// The conditions on this node that need an operator's attention.
@@ -69,6 +71,7 @@ pub(super) async fn open(
         dial: config.cluster.dial.clone(),
         cluster: bootstrap::joined_cluster(disk.data.path(), disk.identity.id())?,
     })?;
+    let auth_settings = auth.clone();
     let metadata = Metadata::open(trow_raft_consensus::Settings {
         id: disk.identity.id(),
         member: Some(me),
@@ -77,6 +80,7 @@ pub(super) async fn open(
         election: config.raft.election.clone(),
         repair_grace: config.repair_grace,
         level_delay: config.cluster.rollback_window,
+        kept_access: Some(Arc::new(move |view| auth_settings.kept_access(view))),
         tick: settings::tick(config),
         log_limit: config.raft.log_limit.0,
         cache_size: usize::try_from(config.raft.cache_size.0).unwrap_or(usize::MAX),
@@ -97,6 +101,7 @@ pub(super) async fn open(
     }
     Ok(Cluster {
         peers,
+        users: auth.users.clone(),
         rules: auth.rules(metadata.clone()),
         metadata,
         audit,

@@ -8,7 +8,6 @@ use trow_admin::StatsCollector;
 use trow_admin::recovery::survivors::QuorumRecovery;
 use trow_admin::recovery::{ClusterReplacer, RecoveryTransport};
 use trow_admin::trust_roots::TrustRoots;
-use trow_api_admission::PrivateUpstreams as _;
 use trow_api_admission::{Explainer, Namespaces, SeenImages};
 use trow_api_oci::ManifestCache;
 use trow_api_oci::imports::WithImports;
@@ -213,7 +212,6 @@ pub(super) fn build(
         rules: cluster.rules.clone(),
         anonymous_pull: config.auth.anonymous_pull,
     });
-    let access = upstream_access.clone();
     let list = workloads.clone().map(|watch| Arc::new(move || watch.named_images()) as ListNamedImages);
     let labelled = namespaces.clone();
     let release_jobs = ReleaseJobs::new(ReleaseJobParts {
@@ -234,7 +232,14 @@ pub(super) fn build(
         cache: cache.clone(),
         list,
         resolver: RepositoryResolver::new(&config.server.hostnames, &registries.prefixes()),
-        requires_login: Box::new(move |name| access.requires_login(name)),
+        rules: cluster.rules.clone(),
+        users: cluster.users.clone(),
+        // The chart uses a variable, because an earlier version would reject the setting after a rollback.
+        host_account: config
+            .cache
+            .check_as
+            .clone()
+            .or_else(|| Some(std::env::var("MIRROR_ACCOUNT").ok()?.trim().to_owned())),
         signatures: signatures.clone(),
         warm_running: config.cache.warm_running,
         ignored: config.cache.check_ignore.clone(),

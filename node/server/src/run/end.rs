@@ -1,7 +1,9 @@
 //! The reasons why a run ends, and the steps that follow.
 //!
 //! A run ends on a signal, when this node is removed or its cluster is replaced, or when an essential component
-//! stops. A removed node runs again only with a new ID, and only if it has join addresses.
+//! stops. A removed node runs again only with a new ID, and only if it is told to.
+
+use std::path::PathBuf;
 
 use anyhow::Context as _;
 use futures::future::BoxFuture;
@@ -22,6 +24,10 @@ use crate::run::data_dir::DataDir;
 pub(super) enum ExitReason {
     /// The node received a signal.
     Stopped,
+    /// A drain has moved all partitions off the node, which is still a member.
+    Emptied,
+    /// The node was drained or removed during this run.
+    Left,
     /// The node was removed from its cluster before this run, which was never part of the cluster.
     Removed,
     /// The node had no cluster yet, and the cluster's keys have changed.
@@ -99,7 +105,7 @@ pub(super) async fn wait(
                 Err(error) => return Err(error.into()),
             },
             () = &mut other_keys, if !is_member => return Ok(ExitReason::KeysChanged),
-            _ = removed.wait_for(|removed| *removed) => return after_removal(confirmed()),
+            _ = removed.wait_for(|removed| *removed) => return Ok(if confirmed() { ExitReason::Left } else { ExitReason::Removed }),
             Ok(()) = replaced.changed() => if let Some(replacement) = *replaced.borrow() {
                 return Ok(ExitReason::Replaced(replacement));
             },
@@ -112,31 +118,26 @@ pub(super) async fn wait(
     }
 }
 
-/// A node that learns of its removal at startup rejoins with a new ID. A node removed while running exits,
-/// because an operator wants it to leave. It rejoins if it is restarted.
-fn after_removal(confirmed: bool) -> anyhow::Result<ExitReason> {
-    if confirmed {
-        anyhow::bail!(
-            "this node was removed from its cluster; restart it with --join to rejoin with a new ID"
-        )
-    }
-    Ok(ExitReason::Removed)
-}
+/// A node that was removed from its cluster was started, and not told to rejoin.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "this node was removed from its cluster: start it with --rejoin and --join to rejoin with a new ID and keep its \
+     blobs. Keep {} until that cluster is healthy without it; for a new cluster, use another --data-dir",
+    .0.display()
+)]
+pub struct StaysOut(PathBuf);
 
 /// Deletes the identity of a removed node, so that the next run joins the cluster as a new one.
 pub(super) fn prepare_rejoin(config: &Config) -> anyhow::Result<()> {
-    if config.cluster.join.is_empty() {
-        anyhow::bail!(
-            "this node was removed from its cluster: start it with --join to rejoin with a new ID and keep its \
-             blobs. Keep {} until that cluster is healthy without it; for a new cluster, use another --data-dir",
-            config.data_dir.display()
-        )
-    }
-    tracing::info!("this node was removed from its cluster, rejoining with a new ID");
     let data = DataDir::open(&config.data_dir)?;
     let raft = data.path().join("raft");
-    // A diverged log has a summary.
-    if !matches!(previous::Summary::read(&raft), Ok(None)) {
+    // A diverged log has a summary. Removing such a node is how it is repaired, so that tells it to rejoin.
+    let has_diverged = !matches!(previous::Summary::read(&raft), Ok(None));
+    if config.cluster.join.is_empty() || !(config.cluster.rejoin || has_diverged) {
+        return Err(StaysOut(config.data_dir.clone()).into());
+    }
+    tracing::info!("this node was removed from its cluster, rejoining with a new ID");
+    if has_diverged {
         previous::set_aside(data.path(), &raft).context("keep the diverged metadata in raft.before")?;
     }
     bootstrap::reset_node(data.path(), &raft).context("delete the old identity")

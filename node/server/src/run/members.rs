@@ -8,7 +8,6 @@ use trow_blobs::peers::PeerBlobs;
 use trow_blobs::replica_counts::ReplicaCounter;
 use trow_blobs::store::Store;
 use trow_cluster::peers::{Peers, StatusFn, poll};
-use trow_raft_consensus::Metadata;
 use trow_raft_types::{Digest, NodeId, PartitionId};
 
 use super::cluster::Cluster;
@@ -18,7 +17,6 @@ use super::content::Content;
 const STATUS_AGE_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct ClusterMembers {
-    metadata: Metadata,
     peers: Peers,
     peer_blobs: PeerBlobs,
     own_status: StatusFn,
@@ -30,7 +28,6 @@ pub(super) struct ClusterMembers {
 impl ClusterMembers {
     pub(super) fn new(cluster: &Cluster, content: &Content) -> ClusterMembers {
         ClusterMembers {
-            metadata: cluster.metadata.clone(),
             peers: cluster.peers.clone(),
             peer_blobs: PeerBlobs::from_peers(&cluster.peers),
             own_status: content.status.clone(),
@@ -72,16 +69,20 @@ impl Members for ClusterMembers {
         self.counts.blobs_in(partition)
     }
 
-    fn locate_blobs<'a>(&'a self, digests: &'a [Digest]) -> BoxFuture<'a, Vec<(NodeId, Vec<bool>)>> {
-        Box::pin(async move {
-            let (me, members) = (self.peers.id(), self.metadata.local().members().unwrap_or_default());
-            let query = |node| async move {
-                Some((node, self.peer_blobs.has(node, digests, None, false).await.ok()?))
+    fn locate_blobs<'a>(
+        &'a self,
+        nodes: &'a [NodeId],
+        digests: &'a [Digest],
+    ) -> BoxFuture<'a, Vec<(NodeId, Vec<bool>)>> {
+        let query = move |node: NodeId| async move {
+            let has = match node == self.peers.id() {
+                true => digests.iter().map(|digest| self.store.size_of(digest).is_some()).collect(),
+                false => self.peer_blobs.has(node, digests, None, false).await.ok()?,
             };
-            let others: Vec<NodeId> = members.iter().map(|member| member.id).filter(|id| *id != me).collect();
-            let others = join_all(others.into_iter().map(query)).await;
-            let own = digests.iter().map(|digest| self.store.size_of(digest).is_some()).collect();
-            std::iter::once((me, own)).chain(others.into_iter().flatten()).collect()
-        })
+            Some((node, has))
+        };
+        Box::pin(
+            async move { join_all(nodes.iter().copied().map(query)).await.into_iter().flatten().collect() },
+        )
     }
 }

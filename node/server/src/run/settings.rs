@@ -59,10 +59,13 @@ pub(super) fn gc(config: &Config) -> trow_blobs::gc::Settings {
     }
 }
 
-/// Returns the number of nodes that bootstrap the cluster. A node without join addresses bootstraps alone.
+/// Returns the number of nodes that bootstrap the cluster.
+///
+/// A node without join addresses bootstraps alone, unless its cluster directory is supplied. That directory outlives
+/// the disk, so the node would return from a lost one as an empty registry with the cluster's keys.
 pub(super) fn bootstrap_expect(config: &Config) -> Option<usize> {
     let expect = config.cluster.bootstrap_expect.and_then(|n| usize::try_from(n).ok());
-    expect.or(config.cluster.join.is_empty().then_some(1))
+    expect.or((config.cluster.join.is_empty() && config.has_own_cluster_dir()).then_some(1))
 }
 
 /// Returns the upload limits.
@@ -125,6 +128,7 @@ fn auth(config: &Config, problems: &Problems, closing: &CancellationToken) -> an
         users,
         anonymous_pull: config.auth.anonymous_pull,
         anonymous_push: config.auth.anonymous_push,
+        listen: config.server.listen,
         catalog_challenge: config.auth.catalog_challenge,
         token_life: config.auth.token_ttl,
         login_life: config.auth.session_ttl,
@@ -133,6 +137,8 @@ fn auth(config: &Config, problems: &Problems, closing: &CancellationToken) -> an
         record_addresses: config.audit.addresses,
         realm: config.auth.realm.as_ref().map(ToString::to_string),
         extra_realms: config.auth.extra_realms.iter().map(ToString::to_string).collect(),
+        hostnames: config.server.hostnames.clone(),
+        service_names: Vec::new(),
         trusted_proxies: config.server.trusted_proxies.clone(),
         tls: config.server.tls.is_some(),
         scan_worker: None,

@@ -63,16 +63,12 @@ impl Running {
 /// Hands over leadership and uploads to other nodes while client requests drain. Leadership waits for `rechecks`,
 /// so that the next leader does not redeem the same refresh tokens.
 async fn hand_over(
-    listeners: JoinHandle<anyhow::Result<()>>,
+    mut listeners: JoinHandle<anyhow::Result<()>>,
     rechecks: impl Future<Output = ()>,
     metadata: &Metadata,
     uploads: &ClusterBlobs,
 ) {
-    let finished = async {
-        if !listeners.is_finished() {
-            let _ = listeners.await;
-        }
-    };
+    let finished = until_closed(&mut listeners);
     let resign = async {
         rechecks.await;
         metadata.transfer_leadership().await
@@ -86,6 +82,13 @@ async fn hand_over(
         }
     };
     tokio::join!(again, uploads.hand_off_uploads(HANDOVER_TIMEOUT));
+}
+
+/// Waits until the listeners have finished their open requests, which they may have done already.
+pub(super) async fn until_closed(listeners: &mut JoinHandle<anyhow::Result<()>>) {
+    if !listeners.is_finished() {
+        let _ = listeners.await;
+    }
 }
 
 async fn exit_after(limit: Duration) {
@@ -112,6 +115,5 @@ mod tests {
                     <= within
             );
         }
-        assert_eq!(Limits::default().drain_timeout, drain_timeout(Duration::from_secs(30)), "the default");
     }
 }

@@ -109,7 +109,7 @@ impl Plan {
                 bootstrap_expect: founder.then(|| founders.to_string()),
                 ..ServeFlags::default()
             };
-            let mut command = vec![exe.display().to_string(), "serve".to_owned()];
+            let mut command = vec![exe.display().to_string(), "serve".to_owned(), "--dev".to_owned()];
             command.extend(["--config".to_owned(), config.display().to_string()]);
             command.extend(flags.arguments());
             command.extend_from_slice(common_flags);
@@ -200,7 +200,7 @@ impl Plan {
         // With these the check would look for the cluster directory, which does not exist before the first run.
         flags.join.clear();
         flags.bootstrap_expect = None;
-        let sources = Sources::with_process_env(flags.values(), file.cloned());
+        let sources = Sources { is_dev: true, ..Sources::with_process_env(flags.values(), file.cloned()) };
         Config::load(sources).map_err(|problems| Failure::Usage(problems.to_string()))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use base64::Engine as _;
 use trow_api_spec::Host;
 
 use super::arguments::{Mirror, Upstream};
@@ -12,7 +13,7 @@ pub(super) const MARK: &str = "# Made by `trow node-config`";
 const FOR: &str = " for DaemonSet ";
 
 /// The inputs to the generated files.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Settings {
     pub(super) mirrors: Vec<Mirror>,
     pub(super) upstreams: Vec<Upstream>,
@@ -54,6 +55,11 @@ impl ConfigFile {
     pub(super) fn new(path: impl Into<PathBuf>, content: String, existing: Existing) -> Self {
         ConfigFile { path: path.into(), content, secret: false, existing }
     }
+}
+
+/// Returns the `Authorization` header for basic authentication.
+pub(super) fn authorization(user: &str, password: &str) -> String {
+    format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(format!("{user}:{password}")))
 }
 
 /// Returns the first line of a file. `keeper` is the DaemonSet that manages it, if any.

@@ -31,6 +31,9 @@ pub(super) const STRICT_WARNING: &str = "images from a --strict registry cannot 
 /// Tells Trow that containerd does not pull from the upstream registry after an error.
 const STRICT_HEADER: &str = "Trow-Strict-Mirror = \"1\"";
 
+/// Tells Trow to respond with a challenge if it denies the host's account, so that containerd tries the Pod's.
+const HOST_LOGIN_HEADER: &str = "Trow-Host-Login = \"1\"";
+
 /// The file that containerd reads in the directory of each registry.
 pub(super) const HOSTS: &str = "hosts.toml";
 /// The CA file, next to the `hosts.toml` that references it.
@@ -44,7 +47,9 @@ const HOSTED_DIAL_TIMEOUT: &str = "1s";
 
 pub(super) fn files(settings: &Settings) -> Vec<ConfigFile> {
     let upstreams = settings.upstreams.iter().map(|upstream| upstream_hosts(upstream, settings));
-    let own_hosts = || without_fallback("# These images exist only in Trow.", settings, &login(settings));
+    let mut headers = login(settings);
+    headers.extend(settings.authorization.as_ref().map(|_| HOST_LOGIN_HEADER.to_owned()));
+    let own_hosts = || without_fallback("# These images exist only in Trow.", settings, &headers);
     let own = settings.hostnames.iter().map(|host| (host.to_string(), own_hosts()));
     upstreams.chain(own).flat_map(|(dir, text)| in_directory(&dir, text, settings)).collect()
 }

@@ -12,6 +12,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
 use tokio::signal::unix::{SignalKind, signal};
 use trow_cli::failure::Failure;
 use trow_kubernetes::{DaemonSetName, OwnDaemonSet};
@@ -23,6 +25,9 @@ pub(super) use containerd_config::ContainerdConfig;
 
 /// The interval at which the files are reconciled.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The files with the mirror's secret, whenever that changes.
+pub(super) type Updates = BoxStream<'static, Vec<ConfigFile>>;
 
 /// The files to keep up to date.
 pub(super) struct Follow {
@@ -53,7 +58,7 @@ pub(super) fn remove_broken(dir: &Path, daemonset: &DaemonSetName) {
 
 impl Follow {
     /// Reconciles the files until SIGTERM or SIGINT.
-    pub(super) async fn run(self) -> Result<(), Failure> {
+    pub(super) async fn run(self, updates: Option<Updates>) -> Result<(), Failure> {
         let catch = |kind| signal(kind).map_err(|error| Failure::Failed(format!("catch signals: {error}")));
         let (mut term, mut int) = (catch(SignalKind::terminate())?, catch(SignalKind::interrupt())?);
         let end = async {
@@ -62,21 +67,29 @@ impl Follow {
                 _ = int.recv() => {}
             }
         };
-        self.until(end, RECONCILE_INTERVAL).await
+        self.until(end, RECONCILE_INTERVAL, updates).await
     }
 
-    async fn until(self, end: impl Future<Output = ()>, every: Duration) -> Result<(), Failure> {
+    async fn until(
+        mut self,
+        end: impl Future<Output = ()>,
+        every: Duration,
+        updates: Option<Updates>,
+    ) -> Result<(), Failure> {
         let mut end = std::pin::pin!(end);
         let mut said = LoggedWarnings::default();
+        let mut is_complete = updates.is_none();
+        let mut updates = updates.unwrap_or_else(|| stream::empty().boxed()).fuse();
         self.remove_obsolete();
         // A failure at startup usually means wrong arguments, so exit to make it visible.
-        self.reconcile(&mut said).map_err(Failure::Failed)?;
+        self.reconcile(&mut said, is_complete).map_err(Failure::Failed)?;
         loop {
             tokio::select! {
                 () = end.as_mut() => break,
                 () = tokio::time::sleep(every) => {}
+                Some(files) = updates.next() => (self.files, is_complete) = (files, true),
             }
-            if let Err(why) = self.reconcile(&mut said) {
+            if let Err(why) = self.reconcile(&mut said, is_complete) {
                 tracing::warn!(why, "failed to write mirror configuration, will retry");
             }
         }
@@ -85,8 +98,11 @@ impl Follow {
     }
 
     /// Writes missing or modified files, and warns about unmanaged ones.
-    fn reconcile(&self, said: &mut LoggedWarnings) -> Result<(), String> {
-        let written = write::all(&self.dir, self.files.clone(), Unmanaged::Keep)?;
+    ///
+    /// Until the files are complete with the mirror's secret, existing ones are kept, because they may have it.
+    fn reconcile(&self, said: &mut LoggedWarnings, is_complete: bool) -> Result<(), String> {
+        let files = self.files.iter().filter(|file| is_complete || !self.dir.join(&file.path).exists());
+        let written = write::all(&self.dir, files.cloned().collect(), Unmanaged::Keep)?;
         for file in written.files.iter().filter(|file| file.changed) {
             tracing::info!(file = %file.path.display(), "written");
         }

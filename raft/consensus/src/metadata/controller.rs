@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use trow_raft_state::controller::{Observed, Step, decide};
 use trow_raft_state::level_rise::{self, StoredWindow};
-use trow_raft_state::{StateError, View};
-use trow_raft_types::command::{SYSTEM, max_level};
+use trow_raft_state::{StateError, View, drain_release};
+use trow_raft_types::command::{SAFE_DEFAULTS_LEVEL, SYSTEM, max_level};
 use trow_raft_types::{Command, MemberState, NodeId};
 
 use crate::metadata::{Liveness, Metadata};
@@ -90,6 +90,7 @@ impl LeaderTerm {
             partitions: &partitions,
             base: view.partitions_base()?,
             away: &away,
+            released: &drain_release::released(&view)?,
             since_last_contact: &liveness.since_contact,
             lag: &liveness.lag,
             grace: metadata.repair_grace(),
@@ -100,7 +101,12 @@ impl LeaderTerm {
             level_delay: metadata.level_delay().as_millis() as u64,
             time: view.time()?.saturating_add(since_tick),
         };
-        let step = decide(&seen);
+        let mut step = decide(&seen);
+        if let Some(Step { command: Some(Command::SetLevel { level, kept }), .. }) = &mut step
+            && (seen.level + 1..=*level).contains(&SAFE_DEFAULTS_LEVEL)
+        {
+            *kept = metadata.kept_access().map(|describe| describe(&view)).transpose()?;
+        }
         drop(view);
         if let Some(step) = step {
             propose(metadata, step).await;
@@ -184,7 +190,7 @@ async fn propose(metadata: &Metadata, step: Step) {
 fn describe(step: &Step) -> String {
     let command = match &step.command {
         Some(Command::SetPartitions { owners, .. }) => format!("move {} partitions", owners.len()),
-        Some(Command::SetLevel { level }) => {
+        Some(Command::SetLevel { level, .. }) => {
             format!("raise the feature level to {level}")
         }
         Some(command) => level_rise::describe(command).unwrap_or_else(|| format!("{command:?}")),

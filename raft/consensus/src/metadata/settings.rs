@@ -30,6 +30,15 @@ pub type DiscoverPeers = Arc<dyn Fn(Vec<Member>) -> BoxFuture<'static, Vec<NodeI
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerId(pub NodeId);
 
+/// Describes what clients can do with this node's settings and the metadata in the view.
+pub type GetKeptAccess = Arc<
+    dyn Fn(
+            &trow_raft_state::View,
+        ) -> Result<trow_raft_types::command::KeptAccess, trow_raft_state::StateError>
+        + Send
+        + Sync,
+>;
+
 /// Settings for opening a [`Metadata`](super::Metadata).
 #[derive(Clone)]
 pub struct Settings {
@@ -48,6 +57,8 @@ pub struct Settings {
     pub repair_grace: Duration,
     /// The delay between the last node's upgrade and raising the feature level, in cluster time.
     pub level_delay: Duration,
+    /// Returns the permissions to store when the level rises to safe defaults.
+    pub kept_access: Option<GetKeptAccess>,
     /// The interval at which the leader advances cluster time. Each tick costs an fsync on every node.
     /// Deadlines in cluster time may be late by up to this interval.
     pub tick: Duration,
@@ -92,6 +103,7 @@ impl Settings {
             election: Duration::from_millis(500)..Duration::from_millis(800),
             repair_grace: Duration::from_secs(600),
             level_delay: Duration::ZERO,
+            kept_access: None,
             tick: Settings::TICK,
             log_limit: Settings::LOG_LIMIT,
             cache_size: Settings::CACHE_SIZE,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use prometheus_client::registry::Registry;
 use trow_raft_consensus::proto::raft as pb;
 use trow_raft_consensus::{JoinError, Metadata, ProposeError};
+use trow_raft_state::drain_release;
 use trow_raft_types::{Command, MemberState, NodeId, PartitionId, Rejection};
 
 use crate::common::net::Fault;
@@ -194,7 +195,7 @@ async fn a_newcomer_is_taken_in_though_all_others_leave() {
     cluster.stop().await;
 }
 
-/// Reports each partition of the node as ready, as if it had a store without blobs.
+/// Reports each partition of the node as ready, as if it had a store without blobs, and releases it from a drain.
 fn spawn_ready(node: &Node) {
     let (metadata, id) = (node.metadata.clone(), node.id);
     tokio::spawn(async move {
@@ -206,7 +207,12 @@ fn spawn_ready(node: &Node) {
                 let owner = found.owners.iter().find(|owner| owner.node == id && !owner.ready);
                 partitions.extend(owner.map(|owner| (partition, owner.added_at)));
             }
+            let is_released = drain_release::released(&view).expect("readable").contains(&id);
+            let release = drain_release::release(&view, id).expect("readable");
             drop(view);
+            if row.state == MemberState::Draining && !is_released {
+                let _ = metadata.propose("test", release).await;
+            }
             if !partitions.is_empty() {
                 let ready = Command::PartitionReady { node: id, generation: row.generation, partitions };
                 let _ = metadata.propose("test", ready).await;

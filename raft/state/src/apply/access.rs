@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use trow_raft_types::command::KeptAccess;
 use trow_raft_types::limits::{EVENT_SINKS_MAX, EVENTS_ASIDE_MAX};
 use trow_raft_types::{Rejection, Robot};
 
@@ -12,6 +13,7 @@ use crate::limits::ROBOTS_MAX;
 use crate::row::RobotRow;
 use crate::rows::Rows;
 use crate::writer::Writer;
+use crate::{PolicyKind, StateError};
 
 /// Applies `PutRobot`.
 pub(super) fn put_robot(
@@ -52,6 +54,19 @@ pub(super) fn remove_robot(writer: &mut Writer<'_>, cx: &Context<'_>, name: &str
     let count = writer.number(Table::Meta, meta::ROBOTS)?;
     writer.set_number(Table::Meta, meta::ROBOTS, count.saturating_sub(1))?;
     Ok(Ok(cx.index))
+}
+
+/// Stores the permissions that a cluster had before its upgrade to safe defaults.
+pub(super) fn keep(writer: &mut Writer<'_>, cx: &Context<'_>, kept: &KeptAccess) -> Result<(), StateError> {
+    // With the base 0, an existing policy is not replaced.
+    if super::document::set(writer, cx, PolicyKind::Access, Some(0), &kept.policy)?.is_ok() {
+        writer.set_number(Table::Meta, meta::KEPT_ACCESS, cx.index)?;
+        writer.entry_changes.other(Change::Document(PolicyKind::Access));
+    }
+    if kept.has_public_imports {
+        writer.set_number(Table::Meta, meta::PUBLIC_IMPORTS_UNTIL, cx.index)?;
+    }
+    writer.set_number(Table::Meta, meta::SAFE_DEFAULTS_SINCE, cx.now)
 }
 
 /// Applies `LogOut`.

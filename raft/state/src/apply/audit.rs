@@ -126,6 +126,7 @@ fn audited(command: &Command) -> Audited {
         | Command::SetRf { .. }
         | Command::PutCached { .. }
         | Command::TagCached { .. }
+        | Command::MakeCachedPrivate { .. }
         | Command::WantCached { .. }
         | Command::ReclaimCached { .. }
         | Command::SetPins { .. }

@@ -121,6 +121,7 @@ pub(super) fn must_wait_for_restore(writer: &Writer<'_>, command: &Command) -> R
         | Command::PutCached { .. }
         | Command::TagCached { .. }
         | Command::DropCached { .. }
+        | Command::MakeCachedPrivate { .. }
         | Command::WantCached { .. }
         | Command::ReclaimCached { .. }
         | Command::PutVerdict { .. }

@@ -172,6 +172,23 @@ pub(super) fn drop_all(
     Ok(Ok(cx.index))
 }
 
+/// Applies `MakeCachedPrivate`.
+pub(super) fn make_private(writer: &mut Writer<'_>, cx: &Context<'_>, repo: &RepoName) -> Effect {
+    if !repo.is_cached() {
+        return Ok(Err(Rejection::Invalid));
+    }
+    let prefix = key::repo(repo);
+    for digest in writer.suffixes(Table::Manifest, &prefix)? {
+        let at = [&prefix[..], &digest].concat();
+        if let Some(mut row) = writer.row::<row::ManifestRow>(Table::Manifest, &at)?
+            && row.marks.visibility.take().is_some()
+        {
+            writer.put_row(Table::Manifest, &at, &row)?;
+        }
+    }
+    Ok(Ok(cx.index))
+}
+
 /// Applies `WantCached`, without recreating manifests that have since been removed.
 pub(super) fn want(writer: &mut Writer<'_>, cx: &Context<'_>, manifests: &[(RepoName, Digest)]) -> Effect {
     for (repo, digest) in manifests {

@@ -61,6 +61,7 @@ pub(super) fn rejection(
         | Command::PutCached { .. }
         | Command::TagCached { .. }
         | Command::DropCached { .. }
+        | Command::MakeCachedPrivate { .. }
         | Command::WantCached { .. }
         | Command::ReclaimCached { .. }
         | Command::SetPins { .. }

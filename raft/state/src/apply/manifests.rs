@@ -2,19 +2,21 @@
 //!
 //! Each edge is a separate row, because reference counts could drift. A manifest's blobs are linked in its
 //! repository and its children exist, unless it is sparse, is cached from an upstream registry, or a child
-//! was deleted later. A foreign layer has an edge even if it is not linked, so a layer pushed after its
+//! was deleted by force. A foreign layer has an edge even if it is not linked, so a layer pushed after its
 //! manifest is referenced immediately.
 
-use trow_raft_types::command::{NewManifest, TagCondition};
+use std::collections::BTreeMap;
+
+use trow_raft_types::command::{NewManifest, SAFE_DEFAULTS_LEVEL, TagCondition};
 use trow_raft_types::{Digest, PushOrder, Reference, Rejection, RepoName, Tag};
 
 use super::tags::{check_condition, set};
 use super::{Context, Effect, foreign_layers, links, replication, undo};
-use crate::StateError;
 use crate::key::{self, Table};
 use crate::row::{self, ManifestRow, Row as _};
 use crate::rows::Rows;
 use crate::writer::Writer;
+use crate::{StateError, indexes};
 
 /// The maximum number of digests in a rejection. Outcomes are stored, so they must be small.
 const REJECTED_DIGESTS_MAX: usize = 100;
@@ -105,6 +107,7 @@ pub(super) fn store(
         foreign_layers: new.foreign_layers.clone().unwrap_or_default(),
         order,
         marks: new.marks,
+        deleted_children: old.as_ref().map(|old| old.deleted_children.clone()).unwrap_or_default(),
     };
     if new.foreign_layers.is_none() {
         foreign_layers::queue_if_late(writer, cx, &at)?;
@@ -170,6 +173,14 @@ fn remove_edges(
 
 /// Applies `DeleteManifest`. Also removes its tags, and its body if no other repository has it.
 pub(super) fn delete(writer: &mut Writer<'_>, cx: &Context<'_>, repo: &RepoName, digest: &Digest) -> Effect {
+    // The cache can fetch a platform again.
+    if cx.level >= SAFE_DEFAULTS_LEVEL
+        && !repo.is_cached()
+        && writer.manifest(repo, digest)?.is_some()
+        && indexes::first_needing(writer, repo, digest)?.is_some()
+    {
+        return Ok(Err(Rejection::InUse));
+    }
     Ok(if remove(writer, cx, repo, digest)? { Ok(cx.index) } else { Err(Rejection::NotFound) })
 }
 
@@ -205,11 +216,46 @@ pub(super) fn delete_many(
     for digest in manifests {
         remove(writer, cx, repo, digest)?;
     }
+    record_deletions(writer, cx, manifests.iter().map(|digest| (repo, digest)))?;
     for digest in links {
         // Links that are already removed or referenced again are skipped.
         let _ = links::delete(writer, cx, repo, digest)?;
     }
     Ok(Ok(cx.index))
+}
+
+/// Records removed manifests in the remaining indexes that list them.
+pub(super) fn record_deletions<'m>(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    manifests: impl Iterator<Item = (&'m RepoName, &'m Digest)>,
+) -> Result<(), StateError> {
+    let mut deleted = BTreeMap::<_, Vec<Digest>>::new();
+    for (repo, digest) in manifests {
+        if cx.level >= SAFE_DEFAULTS_LEVEL && !repo.is_cached() {
+            let at = key::repo_digest(repo, digest);
+            for index in writer.collect(Table::Child, &at, |parent, _| key::only_digest(parent))? {
+                deleted.entry((repo, index)).or_default().push(*digest);
+            }
+        }
+    }
+    deleted
+        .into_iter()
+        .try_for_each(|((repo, index), children)| add_deleted_children(writer, repo, &index, children))
+}
+
+/// Records that an index had these children, which distinguishes them from platforms that a sparse index never had.
+pub(super) fn add_deleted_children(
+    writer: &mut Writer<'_>,
+    repo: &RepoName,
+    index: &Digest,
+    children: Vec<Digest>,
+) -> Result<(), StateError> {
+    let Some(mut row) = writer.manifest(repo, index)?.filter(|_| !children.is_empty()) else { return Ok(()) };
+    row.deleted_children.extend(children);
+    row.deleted_children.sort_unstable();
+    row.deleted_children.dedup();
+    writer.put_row(Table::Manifest, &key::repo_digest(repo, index), &row)
 }
 
 /// Removes the manifest, its edges and its tags. Returns whether it existed.

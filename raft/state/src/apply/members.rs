@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use trow_raft_types::command::{DATA_SAFETY_LEVEL, RECLAIM_LEVEL, SHARED_RECORD_LEVEL, max_level};
+use trow_raft_types::command::{
+    DATA_SAFETY_LEVEL, KeptAccess, RECLAIM_LEVEL, SAFE_DEFAULTS_LEVEL, SHARED_RECORD_LEVEL, max_level,
+};
 use trow_raft_types::{ClusterId, Generation, Member, MemberState, NodeId, PartitionId, Rejection, Variant};
 
 use super::{Context, Effect, dedup, partitions, replication};
@@ -186,7 +188,12 @@ pub(super) fn fence(
 ///
 /// If all members claim a level that this build does not support, the process exits. The leader therefore
 /// accepts this command from no other node, and proposes only levels that it supports.
-pub(super) fn set_level(writer: &mut Writer<'_>, cx: &Context<'_>, level: u32) -> Effect {
+pub(super) fn set_level(
+    writer: &mut Writer<'_>,
+    cx: &Context<'_>,
+    level: u32,
+    kept: Option<&KeptAccess>,
+) -> Effect {
     if u64::from(level) < writer.number(Table::Meta, meta::LEVEL)? {
         return Ok(Err(Rejection::Invalid));
     }
@@ -197,6 +204,9 @@ pub(super) fn set_level(writer: &mut Writer<'_>, cx: &Context<'_>, level: u32) -
     writer.set_number(Table::Meta, meta::LEVEL, level.into())?;
     if level >= SHARED_RECORD_LEVEL {
         replication::record::share(writer)?;
+    }
+    if let Some(kept) = kept.filter(|_| cx.level < SAFE_DEFAULTS_LEVEL) {
+        super::access::keep(writer, cx, kept)?;
     }
     Ok(Ok(cx.index))
 }

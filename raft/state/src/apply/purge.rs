@@ -33,6 +33,7 @@ pub(super) fn purge(
         }
         undo::discard_manifest(writer, repo, digest)?;
     }
+    manifests::record_deletions(writer, cx, manifests.iter().map(|(repo, digest)| (repo, digest)))?;
     replication::record::purge(writer, cx, manifests.iter().map(|(_, digest)| digest).chain(blobs))?;
     // Running backups also contain the purged content. They restart when they find their hold cancelled.
     writer.remove_prefix(Table::Backup, &[])?;

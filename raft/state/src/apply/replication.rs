@@ -7,7 +7,7 @@ mod queue;
 pub(super) mod record;
 mod secondary;
 
-use trow_raft_types::command::{DISMISS_LEVEL, SHARED_RECORD_LEVEL};
+use trow_raft_types::command::{DISMISS_LEVEL, SAFE_DEFAULTS_LEVEL, SHARED_RECORD_LEVEL};
 use trow_raft_types::replication::{
     CopyAction, QUEUE_BATCH, QueueCause, RULES_MAX, RuleSpec, RuleStep, Settlement, WorkItem,
 };
@@ -165,9 +165,13 @@ pub(super) fn step(
             Queue { writer, rule: &mut rule }.fail(item, reason, *retry_at)?
         }
         RuleStep::RequestPass => rule.is_pass_requested = true,
-        RuleStep::BeginPass => {
-            (rule.is_pass_requested, rule.has_read_catalog) = (false, false);
+        RuleStep::BeginPass | RuleStep::BeginScheduledPass => {
+            rule.is_pass_requested &= *step == RuleStep::BeginScheduledPass;
+            rule.has_read_catalog = false;
             (rule.pass_started_at, rule.pass_listed_at) = (cx.now, 0);
+            if rule.is_push() && rule.recorded_from == 0 && cx.level >= SAFE_DEFAULTS_LEVEL {
+                rule.recorded_from = cx.now;
+            }
         }
         RuleStep::EndCatalog => rule.has_read_catalog = true,
         RuleStep::SetProblem(text) => rule.problem.clone_from(text),
@@ -250,7 +254,7 @@ fn settle(
         _ if repo.as_str().starts_with(trow_raft_types::name::CACHED_PREFIX) => {
             return Ok(Err(Rejection::Invalid));
         }
-        // A rule that pushes changes nothing here, and has no record.
+        // A rule that pushes changes nothing here but its own record.
         (CopyAction::Keep, ..) if rule.is_push() => {
             let count = if matches!(reference, Reference::Tag(_)) {
                 &mut rule.copied_tags
@@ -259,6 +263,15 @@ fn settle(
             };
             *count += u64::from(source.is_some());
             rule.bytes = rule.bytes.saturating_add(*bytes);
+            if let Some(digest) = source.filter(|_| cx.level >= SAFE_DEFAULTS_LEVEL) {
+                record::pushed(writer, rule, (repo, reference), digest, false)?;
+            }
+            return Ok(Ok(()));
+        }
+        (CopyAction::Tag | CopyAction::Delete, _, Some(digest))
+            if rule.is_push() && cx.level >= SAFE_DEFAULTS_LEVEL =>
+        {
+            record::pushed(writer, rule, (repo, reference), *digest, *action == CopyAction::Delete)?;
             return Ok(Ok(()));
         }
         _ if rule.is_push() => return Ok(Err(Rejection::Invalid)),

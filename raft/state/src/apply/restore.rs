@@ -85,5 +85,6 @@ fn restore_manifest(
         source_order: None,
         marks: manifest.marks,
     };
-    manifests::store(writer, &as_pushed, repo, &new, order).map(drop)
+    manifests::store(writer, &as_pushed, repo, &new, order)?;
+    manifests::add_deleted_children(writer, repo, digest, manifest.deleted_children)
 }

@@ -3,7 +3,7 @@
 //! The leader evaluates the policy and plans the deletions. The state machine only checks that no image has
 //! become protected since.
 
-use trow_raft_types::command::{DATA_SAFETY_LEVEL, RunningImage};
+use trow_raft_types::command::{DATA_SAFETY_LEVEL, RunningImage, SAFE_DEFAULTS_LEVEL};
 use trow_raft_types::{Digest, Reference, Rejection, RepoName};
 
 use super::{Context, Effect, manifests, tags};
@@ -85,7 +85,11 @@ pub(super) fn delete_due(
     references: &[(RepoName, Reference)],
     planned: u64,
 ) -> Effect {
-    let current = writer.number(Table::Meta, meta::RETENTION)?;
+    let mut current = writer.number(Table::Meta, meta::RETENTION)?;
+    // The access policy says which tags are immutable.
+    if cx.level >= SAFE_DEFAULTS_LEVEL {
+        current = current.max(writer.number(Table::Meta, meta::ACCESS)?);
+    }
     if current > planned {
         return Ok(Err(Rejection::RevisionDiffers { current }));
     }

@@ -64,6 +64,7 @@ pub(super) fn rejection(writer: &Writer<'_>, command: &Command) -> Result<Option
         | Command::PutCached { .. }
         | Command::TagCached { .. }
         | Command::DropCached { .. }
+        | Command::MakeCachedPrivate { .. }
         | Command::WantCached { .. }
         | Command::ReclaimCached { .. }
         | Command::SetPins { .. }

@@ -1,6 +1,6 @@
 //! Commands for tags, including tag history and conditional updates.
 
-use trow_raft_types::command::TagCondition;
+use trow_raft_types::command::{SAFE_DEFAULTS_LEVEL, TagCondition};
 use trow_raft_types::limits::TAG_HISTORY;
 use trow_raft_types::{Digest, PushOrder, Reference, Rejection, RepoName, Tag};
 
@@ -42,6 +42,13 @@ pub(super) fn set(
         // Pushing the tag again cancels its pending expiry.
         writer.remove(Table::Due, &key::pin(repo, &Reference::Tag(tag.clone())))?;
         if old.digest == *digest {
+            // The source has set the tag to this image again. Its exports from before that must not count as newer.
+            let (own, source) = (old.push_order(), order.and_then(|order| order.source));
+            let is_later = source.zip(own.source).is_some_and(|(source, own)| source.is_after(own));
+            if is_later && cx.level >= SAFE_DEFAULTS_LEVEL {
+                old.order = Some(PushOrder { source, ..own });
+                writer.put_row(Table::Tag, &key::tag(repo, tag), &old)?;
+            }
             return Ok(old.revision);
         }
         writer.remove(Table::TagOf, &key::tag_of(repo, &old.digest, tag))?;

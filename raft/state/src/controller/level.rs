@@ -18,7 +18,7 @@ pub(super) fn raise(seen: &Observed<'_>) -> Option<Step> {
         // A member was downgraded, or a node with the older version joined.
         return note.and_then(|_| Step::from_command(seen.rollback_window.replace(None)));
     }
-    let rise = Step::from_command(Command::SetLevel { level });
+    let rise = Step::from_command(Command::SetLevel { level, kept: None });
     let delay = if seen.level < ROLLBACK_WINDOW_LEVEL { 0 } else { seen.level_delay };
     let since = match note.filter(|note| note.covers(level, seen.members)) {
         _ if delay == 0 => return rise,

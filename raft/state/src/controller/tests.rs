@@ -13,6 +13,7 @@ struct World {
     voters: BTreeSet<NodeId>,
     partitions: Vec<Partition>,
     away: BTreeSet<NodeId>,
+    released: BTreeSet<NodeId>,
     silence: BTreeMap<NodeId, Duration>,
     lag: BTreeMap<NodeId, u64>,
     level: u32,
@@ -31,6 +32,7 @@ fn world(active: u64) -> World {
         voters: members.iter().take(VOTERS_MAX).map(|m| m.id).collect(),
         partitions: PartitionId::all().map(|_| Partition { owners: vec![owner], sources: vec![] }).collect(),
         away: BTreeSet::new(),
+        released: BTreeSet::new(),
         silence: members.iter().map(|m| (m.id, Duration::ZERO)).collect(),
         lag: members.iter().map(|m| (m.id, 0)).collect(),
         members,
@@ -79,6 +81,7 @@ impl World {
             partitions: &self.partitions,
             base: 1,
             away: &self.away,
+            released: &self.released,
             since_last_contact: &self.silence,
             lag: &self.lag,
             grace: GRACE,
@@ -198,6 +201,24 @@ fn a_draining_member_leaves_only_when_nothing_needs_it() {
 }
 
 #[test]
+fn a_drain_ends_only_once_the_member_has_released_itself_or_stopped() {
+    let draining = || {
+        let mut world = world(3);
+        world.add(4, MemberState::Draining, 0);
+        world.members[3].max_level = SAFE_DEFAULTS_LEVEL;
+        world.level = END_DRAIN_LEVEL;
+        world
+    };
+    let ends = |world: &World| {
+        world.next().and_then(|step| step.command) == Some(Command::EndDrain { node: NodeId(4) })
+    };
+    let (busy, mut released, mut stopped) = (draining(), draining(), draining());
+    released.released.insert(NodeId(4));
+    stopped.silent(4, RELEASE_TIMEOUT);
+    assert_eq!([ends(&busy), ends(&released), ends(&stopped)], [false, true, true]);
+}
+
+#[test]
 fn a_voter_that_leaves_gives_its_vote_up_before_its_drain_may_be_refused() {
     let mut world = world(3);
     (world.level, world.supported) = (END_DRAIN_LEVEL, END_DRAIN_LEVEL);
@@ -246,7 +267,7 @@ fn the_level_waits_for_members_that_are_down() {
     world.silent(3, Duration::from_secs(100));
     assert!(!matches!(world.next(), Some(Step { command: Some(Command::SetLevel { .. }), .. })));
     world.members[2].max_level = 2;
-    assert_eq!(world.next().unwrap().command, Some(Command::SetLevel { level: 2 }));
+    assert_eq!(world.next().unwrap().command, Some(Command::SetLevel { level: 2, kept: None }));
 }
 
 #[test]

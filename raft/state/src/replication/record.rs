@@ -38,7 +38,8 @@ pub struct Seen {
     pub subject: Option<Digest>,
     /// For a tag, how the rule that handled it maps the source's names to local ones. Separate records lack this.
     pub mapping: Option<String>,
-    /// Whether an administrator has confirmed since then that the source no longer serves it.
+    /// Whether an administrator has confirmed since then that the source no longer serves it. In the record of a rule
+    /// that pushes, whether the remote has deleted it.
     pub is_dismissed: bool,
 }
 
@@ -79,6 +80,14 @@ impl RuleRow {
     pub fn record(&self) -> Record {
         let ids = if self.records.is_empty() { vec![self.id] } else { self.records.clone() };
         Record { ids, reader: Some((self.id, self.mapping())) }
+    }
+
+    /// Returns the record of what was pushed to this rule's remote with its prefixes, which outlasts a change of the
+    /// rule's name. Its ID is above every rule's.
+    pub fn push_record(&self) -> Record {
+        let hash = Digest::sha256(self.identity.as_bytes()).hex();
+        let id = u64::from_str_radix(&hash[..15], 16).unwrap_or_default();
+        Record { ids: vec![id | 1 << 63], reader: None }
     }
 
     /// Returns the rule's two prefixes without their common last components. Rules of one remote that cover the same

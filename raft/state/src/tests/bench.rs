@@ -121,7 +121,7 @@ impl Bench {
     }
 
     pub(super) fn raised_to(mut self, level: u32) -> Bench {
-        self.done(Command::SetLevel { level });
+        self.done(Command::SetLevel { level, kept: None });
         self
     }
 

@@ -504,3 +504,22 @@ fn tags_that_were_pushed_before_the_level_rose_are_counted_with_what_is_cached_o
     bench.done(Command::DeleteManifest { repo: repo("f/old"), digest: m.digest });
     assert_eq!(bench.view().cached_bytes().unwrap(), 0);
 }
+
+#[test]
+fn a_public_mark_lasts_until_its_repository_is_made_private() {
+    let (mut bench, other) = (bench(), "f/docker.io/library/nginx-2");
+    let plain = manifest("one", &[blob("layer")], &[]);
+    let mut marked = plain.clone();
+    marked.marks.visibility = Some(trow_raft_types::Visibility::Public);
+    for (name, manifest) in [(NGINX, &marked), (other, &marked), (NGINX, &plain)] {
+        bench.done(cache(name, manifest, None));
+    }
+    let are_public = |bench: &Bench| {
+        [NGINX, other].map(|name| {
+            bench.view().manifest(&repo(name), &plain.digest).unwrap().unwrap().marks == marked.marks
+        })
+    };
+    assert_eq!(are_public(&bench), [true, true]);
+    bench.done(Command::MakeCachedPrivate { repo: repo(NGINX) });
+    assert_eq!(are_public(&bench), [false, true]);
+}

@@ -330,19 +330,19 @@ fn a_cluster_is_born_once_and_its_level_only_rises() {
     bench.done(Command::SetRf { rf: 1 });
     assert_eq!(bench.view().write_quorum().unwrap(), 1);
     assert_eq!(refused(bench.run(Command::SetRf { rf: 0 })), Rejection::Invalid);
-    assert_eq!(refused(bench.run(Command::SetLevel { level: 0 })), Rejection::Invalid);
+    assert_eq!(refused(bench.run(Command::SetLevel { level: 0, kept: None })), Rejection::Invalid);
     let mut old = member(8);
     old.max_level = 0;
     assert_eq!(refused(bench.run(Command::ChangeMember { member: old })), Rejection::LevelUnsupported);
     // A level that no member supports is refused by every build. One that all others support ends this build.
     let level = LEVEL + 1;
-    assert_eq!(refused(bench.run(Command::SetLevel { level })), Rejection::LevelUnsupported);
+    assert_eq!(refused(bench.run(Command::SetLevel { level, kept: None })), Rejection::LevelUnsupported);
     let born = Command::Bootstrap { cluster: ClusterId(8), rf: 3, level };
     assert_eq!(refused(bench.run(born)), Rejection::AlreadyBootstrapped { cluster: known });
     for member in bench.view().members().unwrap() {
         bench.done(Command::ChangeMember { member: Member { max_level: level, ..member } });
     }
-    let above = bench.entry(Command::SetLevel { level });
+    let above = bench.entry(Command::SetLevel { level, kept: None });
     let ends = bench.state.apply(&[above]).unwrap_err();
     assert!(matches!(ends, StateError::Level { level: found } if found == level) && ends.requires_upgrade());
 }
@@ -353,7 +353,7 @@ fn a_command_of_the_cache_waits_for_its_level() {
     let m = manifest("m", &[blob("a")], &[]);
     let put = Command::PutCached { repo: repo("f/h/a"), manifest: m, tag: None };
     assert_eq!(refused(bench.run(put.clone())), Rejection::LevelUnsupported);
-    bench.done(Command::SetLevel { level: 2 });
+    bench.done(Command::SetLevel { level: 2, kept: None });
     bench.done(put);
 }
 
@@ -364,7 +364,7 @@ fn a_command_above_the_level_is_refused_whatever_it_says_of_itself() {
     for member in bench.view().members().unwrap() {
         bench.done(Command::ChangeMember { member: Member { max_level: LEVEL, ..member } });
     }
-    bench.done(Command::SetLevel { level: LEVEL });
+    bench.done(Command::SetLevel { level: LEVEL, kept: None });
     assert_eq!(refused(bench.run(Command::Probe)), Rejection::LevelUnsupported);
 }
 

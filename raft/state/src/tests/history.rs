@@ -61,12 +61,12 @@ fn the_size_of_a_history_is_limited() {
 fn the_revision_from_before_an_upgrade_is_kept_without_an_author() {
     for kind in KINDS {
         let mut bench = Bench::born(Planted::NONE, 1, 1);
-        bench.done(Command::SetLevel { level: HISTORY_LEVEL - 1 });
+        bench.done(Command::SetLevel { level: HISTORY_LEVEL - 1, kept: None });
         for text in ["forgotten", "before"] {
             bench.done(set(kind, text));
         }
         assert_eq!(texts(&bench, kind), ["before"]);
-        bench.done(Command::SetLevel { level: HISTORY_LEVEL });
+        bench.done(Command::SetLevel { level: HISTORY_LEVEL, kept: None });
         bench.done(set(kind, "after"));
         assert_eq!(texts(&bench, kind), ["before", "after"]);
         let has_author = bench.view().revisions(kind).unwrap().into_iter().map(|(_, row)| !row.by.is_empty());
@@ -78,14 +78,16 @@ fn the_revision_from_before_an_upgrade_is_kept_without_an_author() {
 fn a_conditional_deletion_is_rejected_after_a_new_tag_or_index() {
     let (mut bench, image) = (bench(), manifest("image", &[], &[]));
     let delete = |seen| Command::DeleteUnchanged { repo: repo("a"), digest: image.digest, seen };
+    let index = manifest("index", &[], &[image.digest]);
     let mut seen = bench.done(put("a", &image, &["old"]));
-    for change in [put("a", &image, &["new"]), put("a", &manifest("index", &[], &[image.digest]), &[])] {
+    for change in [put("a", &image, &["new"]), put("a", &index, &[])] {
         let changed_at = bench.done(change);
         let rejection = Rejection::ConditionFailed { current: Some(image.digest) };
         assert_eq!(bench.run(delete(seen)), Outcome::Rejected(rejection));
         seen = changed_at;
     }
     bench.done(put("a", &manifest("unrelated", &[], &[]), &["other"]));
+    bench.done(Command::DeleteManifest { repo: repo("a"), digest: index.digest });
     bench.done(delete(seen));
     assert_eq!(bench.view().manifest(&repo("a"), &image.digest).unwrap(), None);
 }

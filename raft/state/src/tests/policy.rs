@@ -202,7 +202,7 @@ fn what_is_too_large_or_too_much_is_refused() {
 #[test]
 fn below_the_level_there_is_none_of_it() {
     let mut bench = Bench::born(Planted::NONE, 1, 1);
-    bench.done(Command::SetLevel { level: 2 });
+    bench.done(Command::SetLevel { level: 2, kept: None });
     for command in [set(None, "x"), verdict(image("a"), 0, &["k"]), seal("s", 0, "x")] {
         assert_eq!(bench.run(command), Outcome::Rejected(Rejection::LevelUnsupported));
     }

@@ -115,7 +115,7 @@ fn a_deleted_manifest_keeps_its_blobs_until_it_is_given_up() {
 #[test]
 fn what_was_unused_before_the_upgrade_is_indexed_and_no_new_row_is_written_before() {
     let mut bench = Bench::born(Planted::NONE, 3, 3);
-    bench.done(Command::SetLevel { level: RECLAIM_LEVEL - 1 });
+    bench.done(Command::SetLevel { level: RECLAIM_LEVEL - 1, kept: None });
     let (digest, other) = (push(&mut bench, "a"), Digest::sha256(b"other"));
     bench.done(Command::DeleteManifest { repo: repo("a"), digest });
     bench.done(commit("a", other, held_by(&[1, 2])));

@@ -229,6 +229,16 @@ fn a_rule_that_gains_repositories_has_not_caught_up_until_it_has_listed_them() {
 }
 
 #[test]
+fn a_scheduled_pass_does_not_consume_a_request_that_it_has_not_seen() {
+    let (mut bench, _) = cluster();
+    bench.done(step(&bench, RuleStep::RequestPass));
+    bench.done(step(&bench, RuleStep::BeginScheduledPass));
+    assert!(rule(&bench).is_pass_requested);
+    bench.done(step(&bench, RuleStep::BeginPass));
+    assert!(!rule(&bench).is_pass_requested);
+}
+
+#[test]
 fn separate_records_are_written_as_before_and_merge_when_the_level_rises() {
     let mut bench = Bench::born(Planted::NONE, 1, 1).raised_to(REPLICATION_LEVEL);
     let image = manifest("a", &[], &[]);

@@ -1,5 +1,7 @@
 //! Queries for the access policy, Kubernetes Roles, robot accounts and the delivery progress of event sinks.
 
+use trow_raft_types::command::SAFE_DEFAULTS_LEVEL;
+
 use super::View;
 use crate::key::{self, Table, meta};
 use crate::row::{PolicyRow, RobotRow, Row as _};
@@ -11,6 +13,8 @@ use crate::{StateError, StoredSeed};
 pub struct AccessVersions {
     /// The revision of the access policy, or 0 if there is none.
     pub document: u64,
+    /// Whether an upgrade has stored that revision, in place of the earlier defaults.
+    pub is_kept: bool,
     /// The revision of the Kubernetes Roles, or 0 if they were never set.
     pub roles: u64,
     /// The number of robot accounts.
@@ -19,19 +23,34 @@ pub struct AccessVersions {
     pub log_outs: u64,
     /// The random part of the token signing key.
     pub token_seed: Option<StoredSeed>,
+    /// Whether the cluster is still below [`SAFE_DEFAULTS_LEVEL`], and so has the earlier default permissions.
+    pub has_earlier_defaults: bool,
+    /// The log index up to which imported images of unknown visibility require no login, as an upgrade has stored it.
+    pub public_imports_until: u64,
 }
 
 impl View {
     /// Returns the current [`AccessVersions`].
     pub fn access_versions(&self) -> Result<AccessVersions, StateError> {
         let number = |key| self.rows.number(Table::Meta, key);
+        let document = number(meta::ACCESS)?;
         Ok(AccessVersions {
-            document: number(meta::ACCESS)?,
+            document,
+            is_kept: document > 0 && document == number(meta::KEPT_ACCESS)?,
             roles: number(meta::ROLES)?,
             robots: number(meta::ROBOTS)?,
             log_outs: number(meta::LOG_OUTS)?,
             token_seed: StoredSeed::read(self)?,
+            // A node without a cluster has the level 0.
+            has_earlier_defaults: (1..SAFE_DEFAULTS_LEVEL.into()).contains(&number(meta::LEVEL)?),
+            public_imports_until: number(meta::PUBLIC_IMPORTS_UNTIL)?,
         })
+    }
+
+    /// Returns the Unix milliseconds since which the cluster has safe defaults, which is 0 if it has always had them.
+    pub fn safe_defaults_since(&self) -> Result<Option<u64>, StateError> {
+        let since = self.rows.number(Table::Meta, meta::SAFE_DEFAULTS_SINCE)?;
+        Ok((self.level()? >= SAFE_DEFAULTS_LEVEL).then_some(since))
     }
 
     /// Returns the access policy, if one was ever set.

@@ -83,13 +83,20 @@ pub(super) fn command(coded: Coded) -> Decoded<Command> {
                 .collect::<Decoded<_>>()?,
         },
         Coded::SetLost(it) => Command::SetLost { digests: digests(&it.digests)?, seen: it.seen },
-        Coded::SetLevel(it) => Command::SetLevel { level: it.level },
+        Coded::SetLevel(it) => Command::SetLevel {
+            level: it.level,
+            kept: it.kept.map(|kept| crate::command::KeptAccess {
+                policy: kept.policy,
+                has_public_imports: kept.has_public_imports,
+            }),
+        },
         Coded::SetRf(it) => Command::SetRf { rf: it.rf },
         Coded::PutCached(it) => put_cached(it)?,
         Coded::TagCached(it) => tag_cached(&it)?,
         Coded::DropCached(it) => {
             Command::DropCached { repo: repo(&it.repo)?, digests: digests(&it.digests)? }
         }
+        Coded::MakeCachedPrivate(it) => Command::MakeCachedPrivate { repo: repo(&it.repo)? },
         Coded::WantCached(it) => Command::WantCached { manifests: links(it.manifests)? },
         Coded::ReclaimCached(it) => {
             Command::ReclaimCached { manifests: links(it.manifests)?, before: it.before }

@@ -90,7 +90,13 @@ pub(super) fn command(command: &Command) -> Coded {
         Command::SetLost { digests: of, seen } => {
             Coded::SetLost(proto::SetLost { digests: digests(of), seen: *seen })
         }
-        Command::SetLevel { level } => Coded::SetLevel(proto::SetLevel { level: *level }),
+        Command::SetLevel { level, kept } => Coded::SetLevel(proto::SetLevel {
+            level: *level,
+            kept: kept.as_ref().map(|kept| proto::KeptAccess {
+                policy: kept.policy.clone(),
+                has_public_imports: kept.has_public_imports,
+            }),
+        }),
         Command::SetRf { rf } => Coded::SetRf(proto::SetRf { rf: *rf }),
         Command::PutCached { repo, manifest, tag } => Coded::PutCached(proto::PutCached {
             manifest: Some(put_manifest(repo, manifest, &[], None, false)),
@@ -103,6 +109,9 @@ pub(super) fn command(command: &Command) -> Coded {
         }),
         Command::DropCached { repo, digests: of } => {
             Coded::DropCached(proto::DropCached { repo: repo.to_string(), digests: digests(of) })
+        }
+        Command::MakeCachedPrivate { repo } => {
+            Coded::MakeCachedPrivate(proto::MakeCachedPrivate { repo: repo.to_string() })
         }
         Command::WantCached { manifests } => {
             Coded::WantCached(proto::WantCached { manifests: links(manifests) })

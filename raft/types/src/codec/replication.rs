@@ -31,6 +31,7 @@ pub(super) fn encode(step: &RuleStep) -> Step {
         }),
         RuleStep::RequestPass => Step::RequestPass(Nothing {}),
         RuleStep::BeginPass => Step::BeginPass(Nothing {}),
+        RuleStep::BeginScheduledPass => Step::BeginScheduledPass(Nothing {}),
         RuleStep::EndCatalog => Step::EndCatalog(Nothing {}),
         RuleStep::SetProblem(text) => Step::SetProblem(text.clone()),
         RuleStep::Hold => Step::Hold(Nothing {}),
@@ -87,6 +88,7 @@ pub(super) fn decode(step: Option<Step>) -> Result<RuleStep, CodecError> {
         }
         Step::RequestPass(_) => RuleStep::RequestPass,
         Step::BeginPass(_) => RuleStep::BeginPass,
+        Step::BeginScheduledPass(_) => RuleStep::BeginScheduledPass,
         Step::EndCatalog(_) => RuleStep::EndCatalog,
         Step::SetProblem(text) => RuleStep::SetProblem(text),
         Step::Hold(_) => RuleStep::Hold,
@@ -242,7 +244,7 @@ mod tests {
             RuleStep::SetProblem(String::new()),
         ]);
         steps.extend([RuleStep::RequestPass, RuleStep::BeginPass, RuleStep::EndCatalog]);
-        steps.extend([RuleStep::Hold, RuleStep::Approve, RuleStep::Finish]);
+        steps.extend([RuleStep::BeginScheduledPass, RuleStep::Hold, RuleStep::Approve, RuleStep::Finish]);
         steps.extend([RuleStep::Widen, RuleStep::Discard { repo: repo.clone(), policy: 8 }]);
         for step in steps {
             assert_eq!(decode(Some(encode(&step))).unwrap(), step);

@@ -4,8 +4,8 @@
 
 use super::{
     ACCESS_LEVEL, BACKUP_LEVEL, CREDENTIALS_LEVEL, Command, DATA_SAFETY_LEVEL, DISMISS_LEVEL, HISTORY_LEVEL,
-    IMPORT_LEVEL, LEVEL, NewManifest, RECLAIM_LEVEL, RECORDS_LEVEL, REPLICATION_LEVEL, SCAN_LEVEL,
-    SECONDARY_LEVEL, SHARED_RECORD_LEVEL,
+    IMPORT_LEVEL, LEVEL, NewManifest, RECLAIM_LEVEL, RECORDS_LEVEL, REPLICATION_LEVEL, SAFE_DEFAULTS_LEVEL,
+    SCAN_LEVEL, SECONDARY_LEVEL, SHARED_RECORD_LEVEL,
 };
 use crate::marks::Marks;
 use crate::replication::{CopyAction, RuleStep};
@@ -30,6 +30,7 @@ impl Command {
             {
                 SCAN_LEVEL
             }
+            Command::MakeCachedPrivate { .. } => SAFE_DEFAULTS_LEVEL,
             Command::ChangeRecords { .. } => RECORDS_LEVEL,
             Command::Replicate { step, .. } => step.level(),
             Command::SetReplication { rules, .. }
@@ -40,7 +41,11 @@ impl Command {
             Command::HoldForBackup { destination: Some(_), .. }
             | Command::SetReplication { .. }
             | Command::DropRuleState => REPLICATION_LEVEL,
-            Command::PutManifest { manifest, .. } if manifest.marks != Marks::default() => IMPORT_LEVEL,
+            Command::PutManifest { manifest, .. } | Command::PutCached { manifest, .. }
+                if manifest.marks != Marks::default() =>
+            {
+                IMPORT_LEVEL
+            }
             Command::CommitBlob { repo, .. }
             | Command::MountBlob { to: repo, .. }
             | Command::PutManifest { repo, .. }
@@ -111,7 +116,7 @@ impl Command {
     /// Returns whether the command replaces the [`TokenSeed`](crate::TokenSeed) of a cluster at the level `active`.
     pub fn replaces_token_seed(&self, active: u32) -> bool {
         match self {
-            Command::Bootstrap { level, .. } | Command::SetLevel { level } => {
+            Command::Bootstrap { level, .. } | Command::SetLevel { level, .. } => {
                 active < CREDENTIALS_LEVEL && *level >= CREDENTIALS_LEVEL
             }
             Command::LogOut => active >= CREDENTIALS_LEVEL,
@@ -146,6 +151,7 @@ impl Command {
             | Command::SetRf { .. }
             | Command::TagCached { .. }
             | Command::DropCached { .. }
+            | Command::MakeCachedPrivate { .. }
             | Command::WantCached { .. }
             | Command::ReclaimCached { .. }
             | Command::SetPins { .. }
@@ -192,9 +198,19 @@ impl Command {
         {
             (manifest.foreign_layers, manifest.source_order) = (None, None);
         }
+        if let Command::PutCached { manifest, .. } = &mut self
+            && level < IMPORT_LEVEL
+        {
+            manifest.marks = Marks::default();
+        }
         match self {
             Command::DeleteUnchanged { repo, digest, .. } if level < HISTORY_LEVEL => {
                 Command::DeleteManifest { repo, digest }
+            }
+            Command::Replicate { rule, id, step: RuleStep::BeginScheduledPass }
+                if level < SAFE_DEFAULTS_LEVEL =>
+            {
+                Command::Replicate { rule, id, step: RuleStep::BeginPass }
             }
             other => other,
         }
@@ -205,6 +221,7 @@ impl Command {
 impl RuleStep {
     fn level(&self) -> u32 {
         match self {
+            RuleStep::BeginScheduledPass => SAFE_DEFAULTS_LEVEL,
             RuleStep::Secondary(_) => SECONDARY_LEVEL,
             RuleStep::Settle(settlement) if settlement.action == CopyAction::Delete => SECONDARY_LEVEL,
             RuleStep::Dismiss(_) | RuleStep::Cover(_) | RuleStep::Served { .. } => DISMISS_LEVEL,
@@ -241,6 +258,7 @@ impl RuleStep {
             | RuleStep::Hold
             | RuleStep::Approve
             | RuleStep::Finish
+            | RuleStep::BeginScheduledPass
             | RuleStep::Widen
             | RuleStep::Discard { .. }
             | RuleStep::Dismiss(_)

@@ -33,8 +33,10 @@ record_names! {
     DisabledSecret = "disabled-secret",
     FinishedRule = "finished-rule",
     LoginsEnded = "logins-ended",
+    MirrorSecret = "mirror-secret",
     Owner = "owner",
     PrivateUpstream = "private-upstream",
+    PrunedSecret = "pruned-secret",
     Release = "release",
     ReleaseDate = "release-date",
     ReleaseFormat = "release-format",
@@ -80,9 +82,11 @@ impl RecordName {
             R::ScopedRobot | R::RobotScope | R::SsoUser | R::CooldownApproval | R::TrustRoot | R::TrustRootTuf => {
                 Sharing::Copied
             }
-            R::DisabledSecret | R::Owner | R::Release | R::ReleaseKept | R::ReleaseTag => Sharing::Merged,
+            R::DisabledSecret | R::PrunedSecret | R::Owner | R::Release | R::ReleaseKept | R::ReleaseTag => Sharing::Merged,
             // Only the site that issued a session or holds a refresh token can use it.
             R::LoginsEnded | R::SsoEarlier | R::SsoRefresh | R::SsoStatus
+            // Each site has its own Kubernetes nodes.
+            | R::MirrorSecret
             // These describe the workloads of this site's Kubernetes cluster.
             | R::CacheInUse | R::ReleaseWorkloads | R::WorkloadImage | R::WorkloadList
             // Each site has its own cache and scans.

@@ -65,7 +65,7 @@ async fn start(users: &[(&str, &str)]) -> (Auth, tempfile::TempDir) {
     let line = |(name, password): &(&str, &str)| format!("{name}:{}\n", bcrypt::hash(password, 4).unwrap());
     let file: String = users.iter().map(line).collect();
     let users = (!file.is_empty()).then(|| Users::new(Htpasswd::parse(&file).unwrap()));
-    let settings = AuthSettings { users, ..AuthSettings::default() };
+    let settings = AuthSettings { anonymous_push: users.is_none(), users, ..AuthSettings::default() };
     let auth = Auth::new(AuthParts {
         rules: settings.rules(metadata.clone()),
         metadata,

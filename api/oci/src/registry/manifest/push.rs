@@ -16,13 +16,13 @@ use trow_api_spec::text::excerpt;
 use trow_api_spec::{Error, Problem};
 use trow_raft_consensus::Metadata;
 use trow_raft_state::{StateError, View};
-use trow_raft_types::command::{DATA_SAFETY_LEVEL, NewManifest, TagCondition};
+use trow_raft_types::command::{DATA_SAFETY_LEVEL, IMPORT_LEVEL, NewManifest, TagCondition};
 use trow_raft_types::limits::MANIFEST_MAX;
 use trow_raft_types::{
     Command, Digest, Marks, Outcome, Reference, Rejection, RepoName, SourceOrder, Tag, Visibility,
 };
 
-use super::{append, condition};
+use super::{append, condition, placeholder};
 use crate::auth::Sender;
 use crate::http::body::RequestBody;
 use crate::http::headers;
@@ -51,6 +51,8 @@ pub(crate) struct ManifestPush<'a> {
     pub(crate) quotas: &'a Quotas,
     /// `registry.sparse`.
     pub(crate) sparse: bool,
+    /// `registry.delete`.
+    pub(crate) deletes: bool,
     pub(crate) memory: &'a MemoryBudget,
     pub(crate) repo: &'a RepoName,
     pub(crate) sender: &'a Sender,
@@ -99,6 +101,15 @@ impl ManifestPush<'_> {
         let mut parsed = parse(digest, content_type, bytes)?;
         let mut source_order = source_order(request)?;
         parsed.manifest.marks = self.marks(request, &parsed.manifest)?;
+        let permissions = &self.sender.permissions;
+        placeholder::check(
+            &self.metadata.local(),
+            permissions,
+            self.deletes,
+            self.repo,
+            &parsed.manifest,
+            &tags,
+        )?;
         if let Some(source) = &self.source {
             self.consult_source(&**source, &parsed, &tags, condition).await?;
         }
@@ -160,7 +171,7 @@ impl ManifestPush<'_> {
         Ok(())
     }
 
-    /// Parses the marks that an import declares. A visibility applies only to imported upstream images.
+    /// Returns the marks of a manifest, which an import declares. A visibility applies only to imported upstream images.
     fn marks(&self, request: &HeaderMap, manifest: &NewManifest) -> Result<Marks, Error> {
         let visibility = request.get(headers::VISIBILITY).filter(|_| self.repo.is_imported());
         let visibility = visibility.map(|value| value.to_str().unwrap_or_default().parse::<Visibility>());
@@ -168,7 +179,14 @@ impl ManifestPush<'_> {
             Error::new(Problem::RequestInvalid, why.to_string())
                 .detail(json!({ "header": "Trow-Visibility" }))
         })?;
-        let is_sparse = request.get(headers::SPARSE).is_some_and(|value| value == "true");
+        let mut is_sparse = request.get(headers::SPARSE).is_some_and(|value| value == "true");
+        // The mark tells an index that was pushed without a platform from one that has lost it.
+        if self.sparse && self.metadata.check_level(IMPORT_LEVEL).is_ok() {
+            let view = self.metadata.local();
+            for child in &manifest.children {
+                is_sparse |= view.manifest(self.repo, child)?.is_none();
+            }
+        }
         Ok(Marks { visibility, is_sparse: is_sparse && !manifest.children.is_empty() })
     }
 

@@ -65,8 +65,10 @@ impl Owners {
         if self.blobs.is_empty() {
             return Vec::new();
         }
-        let answers =
-            tokio::time::timeout(SURVEY_TIMEOUT, cluster.locate_blobs(&self.blobs)).await.unwrap_or_default();
+        let owners: Vec<NodeId> = self.nodes.keys().map(|(_, id)| *id).collect();
+        let answers = tokio::time::timeout(SURVEY_TIMEOUT, cluster.locate_blobs(&owners, &self.blobs))
+            .await
+            .unwrap_or_default();
         let document = |((node, id), owned): ((String, NodeId), Vec<usize>)| {
             let has = answers.iter().find(|(other, _)| *other == id).map(|(_, has)| has);
             ImageReplicaStatus {

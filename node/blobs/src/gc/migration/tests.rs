@@ -79,7 +79,7 @@ impl Cluster {
 
     async fn upgrade(&self) {
         self.apply(Command::ChangeMember { member: member(LEVEL) }).await;
-        self.apply(Command::SetLevel { level: LEVEL }).await;
+        self.apply(Command::SetLevel { level: LEVEL, kept: None }).await;
     }
 
     async fn push_blob(&self, name: &str, content: &str) {
@@ -213,6 +213,7 @@ async fn a_cached_manifest_gets_its_references() {
 
 #[tokio::test]
 async fn a_tag_pushed_before_the_upgrade_is_kept_if_the_log_or_the_clock_makes_it_the_newest() {
+    use trow_api_policy::retention::immutable::ImmutableTags;
     use trow_api_policy::retention::{RetentionPolicy, plan};
 
     let cluster = Cluster::at_level_9().await;
@@ -230,7 +231,8 @@ async fn a_tag_pushed_before_the_upgrade_is_kept_if_the_log_or_the_clock_makes_i
         )
         .unwrap();
         let clock = plan::Clock { now: std::time::SystemTime::now(), grace: Duration::ZERO };
-        let due = plan::plan(&cluster.view(), &rules, &repo("app"), clock).unwrap().due;
+        let immutable = ImmutableTags::load(&cluster.view()).unwrap();
+        let due = plan::plan(&cluster.view(), &rules, &immutable, &repo("app"), clock).unwrap().due;
         due.iter().map(|due| due.reference.to_string()).collect::<Vec<_>>()
     };
     for tag in ["1", "2", "3"] {

@@ -79,7 +79,7 @@ impl BlobFetcher {
                     // may be wrong, so the read must not be resumed.
                     let verification = if is_kept { Verification::Done } else { Verification::None };
                     let source = Source { node: self.me, body, verification, may_resume: !is_kept };
-                    return Ok(OpenedBlob { source, origin: Some(name.as_stored().clone()) });
+                    return Ok(OpenedBlob { source, origin: fill.origin() });
                 }
                 Err(FillReadError::OutsideWindow) => {
                     let body = self.upstream.open_direct(request).await?;
@@ -136,9 +136,10 @@ impl BlobFetcher {
     }
 
     /// Returns whether the read cache has a complete copy that may be served under the request's name.
-    pub fn may_serve_copy(&self, BlobRequest { name, digest, .. }: &BlobRequest) -> bool {
+    pub fn may_serve_copy(&self, request: &BlobRequest) -> bool {
         let copies = self.local.store.copies();
-        copies.contains(digest) && self.local.origins.may_serve_copy(name, digest, copies.origin(digest))
+        copies.contains(&request.digest)
+            && self.local.origins.may_read_copy(request, copies.origin(&request.digest))
     }
 
     /// Converts a read from the read cache.
@@ -165,10 +166,10 @@ impl BlobFetcher {
     /// the upstream.
     fn follow(&self, reader: Reader, request: BlobRequest) -> ByteStream {
         enum Reading {
-            Fill(Reader, Upstream, BlobRequest),
+            Fill(Reader, Upstream, Box<BlobRequest>),
             Straight(ByteStream),
         }
-        let reading = Reading::Fill(reader, self.upstream.clone(), request);
+        let reading = Reading::Fill(reader, self.upstream.clone(), Box::new(request));
         Box::pin(stream::try_unfold(reading, |reading| async move {
             let mut body = match reading {
                 Reading::Straight(body) => body,
@@ -180,7 +181,7 @@ impl BlobFetcher {
                     Err(FillReadError::OutsideWindow) => {
                         let range = reader.offset()..request.range.end;
                         drop(reader);
-                        let rest = BlobRequest { range, ..request };
+                        let rest = BlobRequest { range, ..*request };
                         upstream.open_direct(&rest).await.map_err(io::Error::other)?
                     }
                 },

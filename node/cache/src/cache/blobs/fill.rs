@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use trow_api_spec::UpstreamName;
 use trow_blobs::fill::Fill;
 use trow_blobs::store::Staged;
-use trow_raft_types::Digest;
+use trow_raft_types::{Digest, RepoName};
 
 use super::ahead::Budget;
 
@@ -18,6 +18,8 @@ use super::ahead::Budget;
 pub struct UpstreamFill {
     /// The repository that the blob is fetched from.
     pub name: UpstreamName,
+    /// Whether the blob required a login in that repository when the download began.
+    pub is_private: bool,
     pub data: Arc<Fill>,
     pub ahead: Budget,
     /// Whether the data comes directly from the upstream rather than from another node.
@@ -31,7 +33,7 @@ pub struct UpstreamFill {
 impl UpstreamFill {
     /// Creates a fill that has received no data yet. With a `reserved` file, it is a background fill.
     pub fn new(
-        name: UpstreamName,
+        (name, is_private): (UpstreamName, bool),
         digest: Digest,
         size: u64,
         ahead: Budget,
@@ -39,6 +41,7 @@ impl UpstreamFill {
     ) -> Arc<UpstreamFill> {
         Arc::new(UpstreamFill {
             name,
+            is_private,
             data: Fill::new(digest, size),
             ahead,
             from_upstream: AtomicBool::new(false),
@@ -55,6 +58,12 @@ impl UpstreamFill {
     /// Records that a client reads from this fill.
     pub fn set_foreground(&self) {
         self.is_background.store(false, Ordering::Relaxed);
+    }
+
+    /// Returns the origin to report to readers. Another node may send a private blob that this repository's upstream lacks.
+    pub fn origin(&self) -> Option<RepoName> {
+        (!self.is_private || self.from_upstream.load(Ordering::Relaxed))
+            .then(|| self.name.as_stored().clone())
     }
 
     /// Returns whether data is arriving from the upstream. Only then may other fetchers read from this fill.

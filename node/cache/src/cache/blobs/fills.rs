@@ -128,7 +128,7 @@ impl Fills {
     }
 
     fn join_or_start(&self, request: &BlobRequest, reserved: Option<Staged>) -> Joined {
-        let BlobRequest { name, digest, size, range } = request;
+        let BlobRequest { name, digest, size, range, .. } = request;
         let key = self.key(name, digest, *size);
         let mut running = self.inner.running.lock();
         if let Some(fill) = running.get(&key)
@@ -140,12 +140,12 @@ impl Fills {
             return Joined::Shared(fill.data.reader(range.clone()), Arc::clone(fill));
         }
         // A blob is in the store before its fill leaves the table.
-        if self.inner.local.size(name, digest) == Some(*size) {
+        if self.inner.local.has(request) {
             return Joined::Stored;
         }
         let sibling = running.values().find(|other| other.name.host() == name.host());
         let fill = UpstreamFill::new(
-            name.clone(),
+            (name.clone(), self.inner.local.origins.public.is_private_blob(name, digest)),
             *digest,
             *size,
             Budget::new(sibling.map(|other| &other.ahead)),
@@ -186,7 +186,8 @@ impl Fills {
             SharingScope::Registry { host, private } => format!("{host} private={private}"),
             SharingScope::Repository(name) => name.as_stored().to_string(),
         };
-        FillKey { digest, size, scope }
+        // Other nodes send a user blobs that they would not send to everyone.
+        FillKey { digest, size, scope: format!("{scope} for_user={}", request.for_user) }
     }
 
     fn key(&self, name: &UpstreamName, digest: &Digest, size: u64) -> Key {
@@ -194,7 +195,7 @@ impl Fills {
             true => SharingScope::Repository(name.clone()),
             false => SharingScope::Registry {
                 host: name.host().clone(),
-                private: self.inner.sources.upstream.registries.is_private(name),
+                private: self.inner.local.origins.public.is_private_blob(name, digest),
             },
         };
         (sharers, *digest, size)

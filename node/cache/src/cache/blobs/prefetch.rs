@@ -99,7 +99,8 @@ impl UpstreamBlobs {
         if RepoRules::of(&self.registries, name)?.offline {
             return Err(PullError::Offline.into());
         }
-        let request = BlobRequest { name: name.clone(), digest, size, range: size..size };
+        let for_user = self.local.origins.public.is_private_blob(name, &digest);
+        let request = BlobRequest { name: name.clone(), digest, size, range: size..size, for_user };
         let (fills, deadline) = (&self.fetcher.fills, Instant::now() + YIELD_MAX);
         let is_stored = || self.local.size(name, &digest) == Some(size);
         // Background downloads must never compete for a connection, as they would preempt each other.

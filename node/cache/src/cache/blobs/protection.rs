@@ -52,17 +52,23 @@ impl UpstreamBlobs {
         let active: BTreeSet<_> =
             members.filter(|it| it.state == MemberState::Active).map(|it| it.id).collect();
         if *known != active {
-            let view = self.cluster_state.view()?;
-            let blobs = blocking(move || protected::blobs_with_pinned(&view)).await?.into_iter();
-            let cached: HashSet<Digest> =
-                blobs.map(|(_, blob)| blob).filter(|blob| self.local.store.cached().contains(blob)).collect();
-            let copy = |blob| {
-                replication::copy(self.ring.me(), &self.ring, &self.peers, &self.local.origins, (blob, true))
-            };
-            stream::iter(cached).for_each_concurrent(replication::CONCURRENCY, copy).await;
+            self.replicate_protected().await?;
         }
         *known = active;
         Ok(())
+    }
+
+    /// Replicates this node's protected blobs to a second node. Returns the number of blobs for which that failed.
+    pub async fn replicate_protected(&self) -> Result<usize, StateError> {
+        let view = self.cluster_state.view()?;
+        let blobs = blocking(move || protected::blobs_with_pinned(&view)).await?.into_iter();
+        let cached: HashSet<Digest> =
+            blobs.map(|(_, blob)| blob).filter(|blob| self.local.store.cached().contains(blob)).collect();
+        let copy = |blob| {
+            replication::copy(self.ring.me(), &self.ring, &self.peers, &self.local.origins, (blob, true))
+        };
+        let copies = stream::iter(cached).map(copy).buffer_unordered(replication::CONCURRENCY);
+        Ok(copies.filter(|is_copied| std::future::ready(!is_copied)).count().await)
     }
 
     /// Records an origin for the pushed blobs that protected private images use without a download, so that they become

@@ -78,10 +78,10 @@ impl Fetchers {
     }
 
     async fn open_first(&mut self, use_read_cache: bool) -> Result<OpenedBlob, PullError> {
-        let BlobRequest { name, digest, size, range } = &self.request;
+        let BlobRequest { size, range, .. } = &self.request;
         if use_read_cache
             && *size > SMALL
-            && self.fetcher.local.size(name, digest) != Some(*size)
+            && !self.fetcher.local.has(&self.request)
             && let Some(opened) = self.open_in_read_cache().await?
         {
             return Ok(opened);
@@ -127,7 +127,7 @@ impl Fetchers {
             range,
             only_if_cached: !is_fetcher,
             read_cache: !is_fetcher,
-            for_user: self.fetcher.upstream.registries.is_private(name),
+            for_user: self.request.for_user,
         };
         self.peers.fetch_cached(node, wanted).await
     }
@@ -143,7 +143,7 @@ impl Fetchers {
         if let Some(opened) = self.fetcher.open_local(&request).await? {
             return Ok(opened);
         }
-        let BlobRequest { name, digest, size, range } = &request;
+        let BlobRequest { name, digest, size, range, .. } = &request;
         let size = *size;
         loop {
             let Some(node) = self.failover.next()? else {

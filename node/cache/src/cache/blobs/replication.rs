@@ -3,7 +3,7 @@
 //! After a fill, another node is asked to store a replica. This is best effort, because the blob can be
 //! fetched again.
 
-use futures::StreamExt as _;
+use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use trow_blobs::peers::PeerBlobs;
@@ -26,7 +26,7 @@ impl ReplicationQueue {
     pub fn start(me: NodeId, ring: FetcherRing, peers: PeerBlobs, origins: Origins) -> ReplicationQueue {
         let (queue, wanted) = mpsc::channel(QUEUE_MAX);
         tokio::spawn(async move {
-            let copy = |blob| copy(me, &ring, &peers, &origins, blob);
+            let copy = |blob| copy(me, &ring, &peers, &origins, blob).map(drop);
             ReceiverStream::new(wanted).for_each_concurrent(CONCURRENCY, copy).await;
         });
         ReplicationQueue(queue)
@@ -40,22 +40,22 @@ impl ReplicationQueue {
     }
 }
 
-/// Replicates the blob to the node that would be its fetcher without `me`.
+/// Replicates the blob to the node that would be its fetcher without `me`. Returns whether that node now has it.
 pub(super) async fn copy(
     me: NodeId,
     ring: &FetcherRing,
     peers: &PeerBlobs,
     origins: &Origins,
     (digest, without_eviction): (Digest, bool),
-) {
-    let Some(node) = ring.other_fetcher(&digest.to_string(), &[me]) else { return };
+) -> bool {
+    let Some(node) = ring.other_fetcher(&digest.to_string(), &[me]) else { return false };
     let origin = origins.get(&digest);
     let for_user = origins.is_private(origin.as_ref());
     let request = ReplicateCachedRequest { sources: vec![me], origin, for_user, without_eviction };
-    match peers.replicate_cached(node, &digest, &request).await {
+    let copied = peers.replicate_cached(node, &digest, &request).await;
+    match &copied {
         Ok(()) => tracing::debug!(%node, %digest, "replicated cached blob"),
-        Err(error) => {
-            tracing::info!(%node, %digest, %error, "failed to replicate cached blob");
-        }
+        Err(error) => tracing::info!(%node, %digest, %error, "failed to replicate cached blob"),
     }
+    copied.is_ok()
 }

@@ -103,7 +103,7 @@ impl Upstream {
     /// # Errors
     /// Fails if the upstream does, or if there are too many direct readers.
     pub async fn open_direct(&self, request: &BlobRequest) -> Result<ByteStream, PullError> {
-        let BlobRequest { name, digest, size, range } = request;
+        let BlobRequest { name, digest, size, range, .. } = request;
         let busy = || PullError::Unavailable {
             why: format!(
                 "upstream {}: no space to cache blobs, and too many uncached downloads are running",
@@ -118,7 +118,7 @@ impl Upstream {
 
     /// Streams a range directly from the upstream. Returns `None` if that does not support ranges.
     pub async fn open_range(&self, request: &BlobRequest) -> Result<Option<ByteStream>, PullError> {
-        let BlobRequest { name, digest, size, range } = request;
+        let BlobRequest { name, digest, size, range, .. } = request;
         let opened = self.open_part(name, digest, *size, range.clone()).await?;
         Ok((!opened.is_skipping).then(|| limited(opened.bytes, range.end - range.start, None)))
     }

@@ -133,6 +133,9 @@ impl ListFetcher {
         });
         Ok(match answer {
             Ok(ListPage { json, next, filtered }) => Ok(UpstreamList { json, next, filtered, stale: None }),
+            Err(error) if error.is_rejection() && self.registries.is_anonymous() => {
+                return Err(PullError::LoginNeeded);
+            }
             Err(error) => Err(ListFailure::new(name, errors::from_upstream(error))),
         })
     }

@@ -34,6 +34,8 @@ pub struct UpstreamManifest {
     pub bytes: Bytes,
     /// The parsed manifest, if it would be valid as a push.
     pub parsed: Option<Arc<ParsedManifest>>,
+    /// Whether the upstream served it to this node without credentials.
+    pub is_public: bool,
 }
 
 impl UpstreamManifest {
@@ -48,7 +50,7 @@ impl UpstreamManifest {
                 None
             }
         };
-        UpstreamManifest { digest, media_type, bytes, parsed }
+        UpstreamManifest { digest, media_type, bytes, parsed, is_public: false }
     }
 
     /// Returns the declared size of a blob that the manifest lists.
@@ -206,7 +208,13 @@ mod tests {
         let bytes = Bytes::from(text.to_string());
         let digest = Digest::sha256(&bytes);
         let parsed = trow_api_spec::manifest::parse::parse(digest, Some(IMAGE), bytes.clone()).unwrap();
-        UpstreamManifest { digest, media_type: IMAGE.into(), bytes, parsed: Some(Arc::new(parsed)) }
+        UpstreamManifest {
+            digest,
+            media_type: IMAGE.into(),
+            bytes,
+            parsed: Some(Arc::new(parsed)),
+            is_public: false,
+        }
     }
 
     #[test]

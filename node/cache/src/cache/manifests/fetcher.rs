@@ -7,8 +7,10 @@ use trow_api_oci::upstreams::{PullError, PulledManifest};
 use trow_api_spec::UpstreamName;
 use trow_raft_types::{Digest, Reference};
 
+use crate::cache::anonymous_check::AnonymousChecks;
 use crate::cache::errors;
 use crate::cache::local_manifests::LocalManifests;
+use crate::cache::public::PublicContent;
 use crate::cache::pulls::PullLog;
 use crate::cache::refresh::download::ManifestDownloads;
 use crate::cache::refresh::freshness::{RepoRules, Resolution, Stale, TagAction, decide};
@@ -20,9 +22,10 @@ use crate::cooldown::Cooldowns;
 use crate::upstream::Registries;
 
 /// How long to wait for the upstream when there is a cached manifest to fall back on.
-const REFRESH_WAIT: Duration = Duration::from_secs(2);
+pub(super) const REFRESH_WAIT: Duration = Duration::from_secs(2);
 
 /// Serves manifest requests on behalf of all nodes.
+#[derive(Clone)]
 pub struct ManifestFetcher {
     pub registries: Registries,
     pub local: Arc<LocalManifests>,
@@ -32,6 +35,8 @@ pub struct ManifestFetcher {
     pub tags: Arc<TagRefresh>,
     pub cooldowns: Cooldowns,
     pub pulls: Arc<PullLog>,
+    pub public: PublicContent,
+    pub checks: Arc<AnonymousChecks>,
 }
 
 #[derive(Clone, Copy)]

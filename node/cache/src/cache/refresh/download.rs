@@ -1,7 +1,9 @@
 //! Downloads manifests from the upstream by digest, once for all concurrent callers on this node.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use tokio::time::timeout;
 use tracing::warn;
 use trow_api_oci::upstreams::PullError;
 use trow_api_spec::UpstreamName;
@@ -10,10 +12,17 @@ use trow_raft_types::{Digest, Reference, RepoName};
 use super::freshness::{LastResponse, RepoRules, Resolution, TagAction, decide};
 use super::record::{NewRecord, Recorder};
 use super::response_cache::ResponseCache;
+use crate::cache::anonymous_check::AnonymousChecks;
 use crate::cache::local_manifests::LocalManifests;
 use crate::cache::local_manifests::recent::UpstreamManifest;
+use crate::cache::public::PublicContent;
 use crate::cache::single_flight::{Flight, SingleFlight};
 use crate::upstream::{Manifest, Registries, UpstreamError};
+
+/// How long a download waits to learn whether its manifest is public.
+const CHECK_WAIT: Duration = Duration::from_secs(2);
+/// How long the refresh of a tag waits for the check. It must leave time for the refresh itself.
+const TAG_CHECK_WAIT: Duration = Duration::from_secs(1);
 
 /// Downloads manifests. Concurrent callers share a download.
 pub struct ManifestDownloads {
@@ -21,6 +30,8 @@ pub struct ManifestDownloads {
     local: Arc<LocalManifests>,
     responses: Arc<ResponseCache>,
     recorder: Arc<Recorder>,
+    public: PublicContent,
+    checks: Arc<AnonymousChecks>,
     in_flight: SingleFlight<(RepoName, Digest), Result<UpstreamManifest, PullError>>,
 }
 
@@ -31,12 +42,16 @@ impl ManifestDownloads {
         local: Arc<LocalManifests>,
         answers: Arc<ResponseCache>,
         recorder: Arc<Recorder>,
+        public: PublicContent,
+        checks: Arc<AnonymousChecks>,
     ) -> ManifestDownloads {
         ManifestDownloads {
             registries,
             local,
             responses: answers,
             recorder,
+            public,
+            checks,
             in_flight: SingleFlight::default(),
         }
     }
@@ -68,6 +83,7 @@ impl ManifestDownloads {
                 media_type: here.media_type,
                 bytes: here.bytes,
                 parsed: None,
+                is_public: false,
             });
         }
         let (reference, asked_at) = (Reference::Digest(*digest), self.responses.now());
@@ -81,11 +97,9 @@ impl ManifestDownloads {
         }
         let fetched = self.registries.manifest(name, &reference).await;
         match fetched.and_then(|fetched| validate(name, digest, fetched)) {
-            Ok(fetched) => {
-                let manifest = UpstreamManifest::parse(name, *digest, &fetched.media_type, fetched.bytes);
-                self.local.insert(name.as_stored(), manifest.clone());
-                Ok(manifest)
-            }
+            Ok(fetched) => Ok(self
+                .keep(name, UpstreamManifest::parse(name, *digest, &fetched.media_type, fetched.bytes))
+                .await),
             Err(UpstreamError::NotFound) => {
                 let answer = LastResponse {
                     resolution: Resolution::NotFound,
@@ -97,6 +111,31 @@ impl ManifestDownloads {
                 Err(PullError::NotFound)
             }
             Err(error) => Err(self.responses.record_failure(name, &reference, &error)),
+        }
+    }
+
+    /// Keeps a manifest that this node has just fetched from the upstream, and notes whether it is public.
+    pub async fn keep(&self, name: &UpstreamName, mut manifest: UpstreamManifest) -> UpstreamManifest {
+        let (digest, is_checked) = (manifest.digest, self.public.needs_check(name));
+        manifest.is_public = match is_checked {
+            true => matches!(
+                self.checks.check(name, &Reference::Digest(digest)).within(CHECK_WAIT).await,
+                Some(Ok(_))
+            ),
+            false => !self.registries.uses_credentials(name),
+        };
+        self.local.insert(name.as_stored(), manifest.clone());
+        if is_checked && manifest.is_public {
+            // The mark decides which cached blobs the image may use, so it should precede the client's requests for them.
+            let _ = timeout(CHECK_WAIT, self.recorder.record_public(name, digest)).await;
+        }
+        manifest
+    }
+
+    /// Checks that a repository with public manifests is still public, after the upstream has resolved `reference`.
+    pub async fn check_repository(&self, name: &UpstreamName, reference: &Reference) {
+        if self.public.needs_check(name) && self.public.has_marks(name) {
+            self.checks.check(name, reference).within(TAG_CHECK_WAIT).await;
         }
     }
 

@@ -16,11 +16,12 @@ use tracing::debug;
 use trow_api_spec::UpstreamName;
 use trow_blobs::ClusterState;
 use trow_raft_types::command::NewManifest;
-use trow_raft_types::{Digest, RepoName, Tag};
+use trow_raft_types::{Digest, RepoName, Tag, Visibility};
 
 use super::response_cache::ResponseCache;
 use crate::cache::local_manifests::{LocalManifests, RecordedTag};
 use crate::cache::metrics::{ManifestMetrics, RecordResult};
+use crate::cache::single_flight::SingleFlight;
 use attempt::{AttemptOutcome, Proposer};
 
 /// The size limit in bytes for a recorded manifest, about a hundred times the usual size. Larger ones could be used to
@@ -77,6 +78,7 @@ pub struct Recorder {
     byte_permits: Arc<Semaphore>,
     /// Records in progress (`None`), and failed ones with the time of their failure.
     known: Mutex<HashMap<Key, Option<Instant>>>,
+    marking: SingleFlight<(RepoName, Digest), bool>,
     moves: broadcast::Sender<TagMove>,
 }
 
@@ -96,6 +98,7 @@ impl Recorder {
             permits: Semaphore::new(CONCURRENCY),
             byte_permits: Arc::new(Semaphore::new(PENDING_BYTES_MAX)),
             known: Mutex::default(),
+            marking: SingleFlight::default(),
             moves: broadcast::Sender::new(MOVES_MAX),
         }
     }
@@ -107,13 +110,8 @@ impl Recorder {
 
     /// Starts recording a local manifest, unless that is already in progress or failed recently.
     pub fn record(self: &Arc<Self>, name: &UpstreamName, record: NewRecord) {
-        let Some(manifest) = self.local.to_record(name, &record.digest) else { return };
-        // Only manifests that would be valid as a push are recorded.
-        let Some(parsed) = manifest.parsed else { return };
-        let bytes = parsed.manifest.bytes.len();
-        if bytes > RECORDED_MAX {
-            return;
-        }
+        let Some(manifest) = self.recordable(name, &record.digest) else { return };
+        let bytes = manifest.bytes.len();
         // If too much is waiting, the next request for the manifest tries again.
         let Ok(room) = Arc::clone(&self.byte_permits).try_acquire_many_owned(bytes as u32) else { return };
         let (key, now) = ((name.as_stored().clone(), record), self.responses.now());
@@ -134,7 +132,7 @@ impl Recorder {
             let (repo, NewRecord { digest, tag }) = &key;
             let before =
                 tag.as_ref().and_then(|(tag, _)| Some((tag.clone(), this.local.tag(repo, tag).ok()??)));
-            let attempt = this.record_with_retries(&key, &parsed.manifest).await;
+            let attempt = this.record_with_retries(&key, &manifest).await;
             if let (Some((tag, from)), &AttemptOutcome::Done(revision)) = (before, &attempt)
                 && from.digest != *digest
             {
@@ -148,6 +146,28 @@ impl Recorder {
             drop(room);
             this.finish(key, attempt, now);
         });
+    }
+
+    /// Records a local manifest as public, and returns whether that succeeded. Concurrent callers share one attempt.
+    pub async fn record_public(self: &Arc<Self>, name: &UpstreamName, digest: Digest) -> bool {
+        let (this, name) = (Arc::clone(self), name.clone());
+        let attempt = self.marking.join((name.as_stored().clone(), digest), move || async move {
+            let Some(mut manifest) = this.recordable(&name, &digest) else { return false };
+            manifest.marks.visibility = Some(Visibility::Public);
+            let _permit = this.permits.acquire().await;
+            let outcome =
+                this.proposer.attempt(name.as_stored(), &NewRecord::manifest(digest), &manifest).await;
+            matches!(outcome, AttemptOutcome::Done(_))
+        });
+        attempt.outcome().await.unwrap_or(false)
+    }
+
+    /// Returns a local manifest, if it would be valid as a push and is small enough.
+    fn recordable(&self, name: &UpstreamName, digest: &Digest) -> Option<NewManifest> {
+        let local = self.local.to_record(name, digest)?;
+        let mut manifest = local.parsed?.manifest.clone();
+        manifest.marks.visibility = local.is_public.then_some(Visibility::Public);
+        (manifest.bytes.len() <= RECORDED_MAX).then_some(manifest)
     }
 
     async fn record_with_retries(&self, (repo, record): &Key, manifest: &NewManifest) -> AttemptOutcome {

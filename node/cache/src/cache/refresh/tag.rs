@@ -212,8 +212,9 @@ impl TagRefresh {
     ) -> Result<(), UpstreamError> {
         let ManifestInfo { digest, mut media_type, size, bytes } = described;
         check_supported(name, &media_type)?;
+        self.downloads.check_repository(name, reference).await;
         if let Some(bytes) = bytes {
-            self.local.insert(name.as_stored(), UpstreamManifest::parse(name, digest, &media_type, bytes));
+            self.downloads.keep(name, UpstreamManifest::parse(name, digest, &media_type, bytes)).await;
         }
         let was = match before.memory.valid(before.tag).map(|last| &last.resolution) {
             Some(Resolution::Found { digest, .. }) => Some(*digest),

@@ -8,6 +8,7 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::{HeaderMap, StatusCode, header};
+use trow_api_oci::upstreams::PullError;
 use trow_api_spec::UpstreamName;
 use trow_blobs::peers::handler::{FaultResponse, JsonReply, repo_from_headers};
 use trow_blobs::peers::wire::{
@@ -48,7 +49,15 @@ async fn blob(
     let mut reply = Response::builder().header(header::CONTENT_TYPE, OCTETS);
     let failed = |error: http::Error| FaultResponse(Fault::unavailable(error));
     let name = UpstreamName::from_stored(&repo_from_headers(&headers)?).ok_or(Fault::Unknown)?;
-    check_peer_access(&fetcher.upstream.registries, &name, headers.contains_key(wire::FOR_USER))?;
+    let public = &fetcher.local.origins.public;
+    let for_user = headers.contains_key(wire::FOR_USER);
+    if public.check_peer(&name, for_user)? {
+        public.check_blob(&name, &digest).await.map_err(|error| match error {
+            PullError::LoginNeeded => errors::to_peer(error),
+            // The caller tries another node.
+            error => Fault::unavailable(error),
+        })?;
+    }
     if method == http::Method::HEAD {
         let size = match fetcher.local.size(&name, &digest) {
             Some(size) => size,
@@ -70,7 +79,7 @@ async fn blob(
         }
     };
     let length = range.end - range.start;
-    let request = BlobRequest { name, digest, size, range };
+    let request = BlobRequest { name, digest, size, range, for_user };
     let opened = match headers.contains_key(wire::ONLY_IF_CACHED) {
         true => match fetcher.open_present(&request).await.map_err(errors::to_peer)? {
             Some(opened) => opened,

@@ -29,7 +29,7 @@ impl Registry {
             Ok(response) => self.status_error(response),
             Err(error) => Some(error.clone()),
         };
-        if request.kind == RequestKind::Probe {
+        if request.kind == RequestKind::Probe || self.is_anonymous {
             return;
         }
         let (host, egress) = (&self.transport.host, &self.transport.egress);

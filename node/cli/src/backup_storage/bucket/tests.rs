@@ -124,8 +124,9 @@ async fn described(bucket: &Bucket, number: u64) -> Rc<dyn Writer> {
 }
 
 async fn newest(bucket: &Bucket) -> Result<String, String> {
-    let selected = BackupDir { storage: Rc::new(bucket.clone()) }.select(None).await;
-    selected.map(|selected| selected.backup.name).map_err(|why| why.to_string())
+    let selected =
+        BackupDir { storage: Rc::new(bucket.clone()) }.select(crate::backup_dir::Wanted::Newest(None)).await;
+    selected.map(|selected| selected.name).map_err(|why| why.to_string())
 }
 
 async fn add_blobs(bucket: &Bucket, count: u8) -> Vec<Digest> {

@@ -142,7 +142,7 @@ impl Registry {
             .header(CONTENT_TYPE, "application/octet-stream")
             .header(CONTENT_LENGTH, blob.size)
             .body(Body::wrap_stream(pieces));
-        let mut sending = pin!(request.send());
+        let mut sending = pin!(self.client.send(request));
         let reply = loop {
             tokio::select! {
                 reply = &mut sending => break reply.map_err(|error| self.client.connection_error(&error))?,

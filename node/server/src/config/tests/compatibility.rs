@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use super::{SAMPLE, load};
 
-const OLD_SAMPLE: &str = include_str!("../../../../tests/fixtures/2e691615/trow.toml");
+const OLD_SAMPLE: &str = include_str!("../../../../tests/fixtures/5c595833/trow.toml");
 
 #[test]
-fn the_sample_of_2e691615_gives_the_same_configuration_as_the_current_one() {
-    assert_eq!(load(OLD_SAMPLE, &[], vec![]).unwrap(), load(SAMPLE, &[], vec![]).unwrap());
+fn the_sample_of_5c595833_differs_from_the_current_one_only_in_the_changed_defaults() {
+    let changed = [("TROW_SERVER_SHUTDOWN_TIMEOUT", "10m"), ("TROW_CLUSTER_ROLLBACK_WINDOW", "24h")];
+    assert_eq!(load(OLD_SAMPLE, &changed, vec![]).unwrap(), load(SAMPLE, &[], vec![]).unwrap());
 }
 
 #[test]
-fn the_optional_settings_of_2e691615_are_known() {
+fn the_optional_settings_of_5c595833_are_known() {
     let all = format!("misspelt = 1\n{}", OLD_SAMPLE.replace("\n# ", "\n"));
     // The other problems are about files that do not exist here.
     let mut problems = load(&all, &[], vec![]).unwrap_err();
@@ -27,7 +28,7 @@ fn a_former_name_means_the_same_in_a_file_and_as_a_variable() {
         ("server.stop_within", "server.shutdown_timeout", "2m"),
         ("auth.token_life", "auth.token_ttl", "2m"),
         ("auth.login_life", "auth.session_ttl", "2m"),
-        ("cluster.level_delay", "cluster.rollback_window", "2m"),
+        ("cluster.level_delay", "cluster.rollback_window", "2h"),
         ("cache.high", "cache.high_watermark", "95%"),
         ("cache.low", "cache.low_watermark", "5%"),
         ("kubernetes.set", "kubernetes.statefulset", "trow"),

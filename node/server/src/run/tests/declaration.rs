@@ -145,7 +145,7 @@ async fn an_existing_cluster_keeps_its_state_while_the_declaration_is_invalid() 
     let release = Release::new(1).await;
     release.declare("", "[]");
     let _pods = release.start().await;
-    assert_eq!(release.upload(0, "a", None).await, 202);
+    let default = release.get("access").await;
     assert_eq!(release.api.reads(CONFIG_MAP), 0, "nothing is declared");
 
     release.set_secret(1);
@@ -154,7 +154,7 @@ async fn an_existing_cluster_keeps_its_state_while_the_declaration_is_invalid() 
         ROBOT,
     );
     release.until_warning("declaration_failed", "scanning is disabled").await;
-    assert_eq!(release.upload(0, "a", None).await, 202);
+    assert_eq!(release.get("access").await, default);
     assert_eq!(release.get("robots").await["robots"], json!([]));
 }
 

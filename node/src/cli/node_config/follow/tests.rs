@@ -32,7 +32,7 @@ async fn run_until(follow: Follow, done: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    let ran = follow.until(end, Duration::from_millis(20));
+    let ran = follow.until(end, Duration::from_millis(20), None);
     tokio::time::timeout(BOUND, ran).await.expect("in time").unwrap();
 }
 
@@ -153,4 +153,29 @@ fn after_invalid_flags_only_an_own_file_with_an_ipv6_mirror_is_removed() {
         remove_broken(dir.path(), &OURS.parse().unwrap());
         assert_eq!(file.exists(), is_kept, "{owner} {mirror}");
     }
+}
+
+#[tokio::test]
+async fn a_restart_keeps_the_login_until_the_secret_has_been_read() {
+    use futures::StreamExt as _;
+
+    let (dir, api) = (tempfile::tempdir().unwrap(), FakeApi::start().await);
+    let start = || Follow { daemonset: None, ..follow(dir.path(), "containerd --upstream quay.io", &api) };
+    let with = |login: &str| {
+        let add = |file: ConfigFile| ConfigFile { content: format!("{}# {login}\n", file.content), ..file };
+        Vec::from_iter(start().files.into_iter().map(add))
+    };
+    let content = || std::fs::read_to_string(dir.path().join("quay.io/hosts.toml")).unwrap();
+    write::all(dir.path(), with("first"), Unmanaged::Keep).unwrap();
+    let (every, unread) = (Duration::from_millis(5), futures::stream::pending().boxed());
+    start().until(std::future::ready(()), every, Some(unread)).await.unwrap();
+    assert!(content().ends_with("# first\n"));
+
+    let is_rotated = async {
+        while !content().ends_with("# second\n") {
+            tokio::time::sleep(every).await;
+        }
+    };
+    let updates = futures::stream::iter([with("second")]).boxed();
+    tokio::time::timeout(BOUND, start().until(is_rotated, every, Some(updates))).await.unwrap().unwrap();
 }

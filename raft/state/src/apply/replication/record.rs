@@ -1,4 +1,4 @@
-//! Changes to the record of a remote that do not come from copying: deletions, purges, sharing and discarding.
+//! Changes to the record of a remote that do not come from copying: pushes, deletions, purges, sharing and discarding.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -85,6 +85,19 @@ pub(super) fn dismiss(writer: &mut Writer<'_>, record: &Record, item: &WorkItem)
     let Some(reference) = &item.reference else { return Ok(()) };
     let Some((id, seen)) = record.find(writer, &item.repo, reference)? else { return Ok(()) };
     writer.put_row(Table::Seen, &seen_key(id, &item.repo, reference), &Seen { is_dismissed: true, ..seen })
+}
+
+/// Records that the remote of a rule that pushes has a reference with `digest`, or had it and `is_gone` now.
+pub(super) fn pushed(
+    writer: &mut Writer<'_>,
+    rule: &RuleRow,
+    (repo, reference): (&RepoName, &Reference),
+    digest: Digest,
+    is_gone: bool,
+) -> Result<(), StateError> {
+    let seen =
+        Seen { digest, is_local: false, deletion: None, subject: None, mapping: None, is_dismissed: is_gone };
+    writer.put_row(Table::Seen, &seen_key(rule.push_record().ids[0], repo, reference), &seen)
 }
 
 /// Removes a batch of a repository's rows.

@@ -135,7 +135,10 @@ pub(super) fn delete(
         Reference::Digest(digest) if writer.has_prefix(Table::TagOf, &key::repo_digest(repo, digest))? => {
             return Ok(Err(Rejection::StaleBase));
         }
-        Reference::Digest(digest) => drop(manifests::remove(writer, cx, repo, digest)?),
+        Reference::Digest(digest) => {
+            manifests::remove(writer, cx, repo, digest)?;
+            manifests::record_deletions(writer, cx, std::iter::once((repo, digest)))?;
+        }
     }
     for id in &record.ids {
         writer.remove(Table::Seen, &seen_key(*id, repo, reference))?;

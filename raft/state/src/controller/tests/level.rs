@@ -27,7 +27,7 @@ impl World {
     }
 
     fn rises(&self) -> bool {
-        matches!(self.next(), Some(Step { command: Some(Command::SetLevel { level: 4 }), .. }))
+        matches!(self.next(), Some(Step { command: Some(Command::SetLevel { level: 4, kept: None }), .. }))
     }
 
     /// Whether the leader has nothing to do about the level: the planner comes next.

@@ -44,7 +44,7 @@ impl Sources {
     /// Returns the other nodes that have the blob. Nodes with a complete replica come before those that are
     /// still fetching it.
     pub async fn nodes_with(&self, fill: &UpstreamFill) -> VecDeque<NodeId> {
-        let for_user = self.upstream.registries.is_private(&fill.name);
+        let for_user = fill.is_private;
         let asked = self.ring.others().into_iter().map(|node| async move {
             let there =
                 self.peers.stat_cached(node, fill.name.as_stored(), &fill.data.digest, for_user).await;
@@ -65,7 +65,6 @@ impl Sources {
     ) -> Result<OpenedSource, OpenError> {
         let (repo, digest, size) = (fill.name.as_stored(), &fill.data.digest, fill.data.size);
         while let Some(node) = nodes.pop_front() {
-            let for_user = self.upstream.registries.is_private(&fill.name);
             let wanted = CachedBlobRequest {
                 repo,
                 digest,
@@ -73,7 +72,7 @@ impl Sources {
                 range: at..size,
                 only_if_cached: true,
                 read_cache: false,
-                for_user,
+                for_user: fill.is_private,
             };
             match self.peers.fetch_cached(node, wanted).await {
                 Ok(fetched) if fetched.size == size => {

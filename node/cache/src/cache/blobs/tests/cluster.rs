@@ -111,7 +111,12 @@ impl Cluster {
                 cluster_blobs: node.blobs.clone(),
                 ring: FetcherRing::new(me, agreed_state(ledger), peers.since_contact_fn()),
                 peers: peers.clone(),
-                local: LocalBlobs::new(node.store.clone(), registries.clone(), None),
+                local: LocalBlobs::new(
+                    node.store.clone(),
+                    registries.clone(),
+                    crate::cache::public::PublicContent::new(registries.clone(), agreed_state(ledger)),
+                    None,
+                ),
                 registries,
                 listed: Arc::new(move |name, digest| {
                     let size = listed.lock().get(&(name, digest)).copied();

@@ -289,7 +289,9 @@ impl World {
         let clock = Arc::new(move || start + Duration::from_millis(later.load(Ordering::SeqCst)));
         let registries = Registries::on_loopback(settings);
         let local = Arc::new(LocalManifests::new(cluster_state.clone()));
+        let public = crate::cache::public::PublicContent::new(registries.clone(), cluster_state.clone());
         let manifests = Arc::new(Manifests::new(Parts {
+            public: public.clone(),
             registries: registries.clone(),
             ring: ring.clone(),
             peers: peers.clone(),
@@ -302,9 +304,10 @@ impl World {
             local: local.clone(),
             clock,
         }));
-        let lists = Lists::new(registries.clone(), ring, peers, local.clone(), manifests.clone());
+        let lists =
+            Lists::new(registries.clone(), ring, peers, local.clone(), manifests.clone(), public.clone());
         HandlerState {
-            local_blobs: LocalBlobs::new(store, registries.clone(), None),
+            local_blobs: LocalBlobs::new(store, registries.clone(), public, None),
             registries,
             local_manifests: local,
             manifests,

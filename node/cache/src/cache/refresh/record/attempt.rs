@@ -39,7 +39,7 @@ impl Proposer {
         record: &NewRecord,
         manifest: &NewManifest,
     ) -> AttemptOutcome {
-        match self.known_outcome(repo, record) {
+        match self.known_outcome(repo, record, manifest) {
             Ok(Some(attempt)) => return attempt,
             Ok(None) => {}
             Err(error) => return unreadable(&error),
@@ -98,10 +98,12 @@ impl Proposer {
         &self,
         repo: &RepoName,
         record: &NewRecord,
+        manifest: &NewManifest,
     ) -> Result<Option<AttemptOutcome>, StateError> {
         let state = self.cluster_state.view()?;
         let Some((tag, seen)) = &record.tag else {
             let row = state.manifest(repo, &record.digest)?;
+            let row = row.filter(|row| manifest.marks.or(row.marks) == row.marks);
             return Ok(row.map(|row| AttemptOutcome::Done(row.index)));
         };
         let row = state.tag(repo, tag)?;
@@ -129,13 +131,14 @@ impl Proposer {
         if record.tag.is_some() && state.tag_count(&repo, &digest)? >= CACHED_TAGS_MAX {
             return Ok(None);
         }
-        if state.requested_at(&repo, &digest)?.is_some()
-            && let Some((tag, seen)) = record.tag.clone()
-        {
+        let is_stored = state.requested_at(&repo, &digest)?.is_some();
+        if is_stored && let Some((tag, seen)) = record.tag.clone() {
             // The manifest's body is already stored, so the entry carries only the tag.
             return Ok(Some(Command::TagCached { repo, digest, tag, seen }));
         }
-        if state.cached_bytes()? + trow_raft_state::ManifestRow::weight_of(manifest) > CACHED_MAX {
+        if !is_stored
+            && state.cached_bytes()? + trow_raft_state::ManifestRow::weight_of(manifest) > CACHED_MAX
+        {
             return Ok(None);
         }
         Ok(Some(Command::PutCached { repo, manifest: manifest.clone(), tag: record.tag.clone() }))
