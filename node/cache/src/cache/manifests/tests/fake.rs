@@ -25,6 +25,8 @@ pub enum Mood {
     Fails(u16),
     /// Finds out what to say, and says it once its mood is another.
     Waits,
+    /// Responds only to requests with credentials.
+    RequiresLogin,
 }
 
 #[derive(Clone)]
@@ -167,6 +169,10 @@ impl Fake {
         let empty = |status| Response::builder().status(status).body(Body::empty()).unwrap();
         if let Mood::Fails(status) = mood {
             return empty(StatusCode::from_u16(status).unwrap());
+        }
+        if mood == Mood::RequiresLogin && !request.headers().contains_key(header::AUTHORIZATION) {
+            let challenge = Response::builder().header(header::WWW_AUTHENTICATE, r#"Basic realm="fake""#);
+            return challenge.status(StatusCode::UNAUTHORIZED).body(Body::empty()).unwrap();
         }
         let Some((media_type, bytes)) = found else { return empty(StatusCode::NOT_FOUND) };
         let reply = Response::builder()

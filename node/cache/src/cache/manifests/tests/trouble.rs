@@ -301,6 +301,7 @@ async fn a_fetcher_with_credentials_tells_nothing_to_a_node_that_does_not_know_o
     let made = image(&["config"]);
     world.upstream.has("app", "1", &made);
     world.upstream.lists("app/tags/list", &json!({ "name": "app", "tags": ["1"] }));
+    world.upstream.mood(Mood::RequiresLogin);
     let file = tempfile::NamedTempFile::new().unwrap();
     let login = r#"{"auths": {"registry.test": {"username": "u", "password": "p"}}}"#;
     std::fs::write(file.path(), login).unwrap();
