@@ -161,6 +161,6 @@ async fn administrator(browser: &Browser, console: &str) -> Result<()> {
     browser.check_page("sso-user").await?;
     browser.press("Block").await?;
     browser.press("Block").await?;
-    ensure!(browser.text("main").await?.contains("robot+team-a+ci, which still works"));
+    ensure!(browser.text("main").await?.contains("The secret of robot+team-a+ci is disabled"));
     Ok(())
 }

@@ -36,7 +36,8 @@ async fn host_login(kubernetes: &Kubernetes) -> Result<Option<String>> {
 
 /// Runs a Pod that must pull its image, with these further fields in its spec.
 async fn runs(kubernetes: &Kubernetes, name: &str, fields: &str) -> Result<()> {
-    let container = format!("{{name: app, image: '{IMAGE}', imagePullPolicy: Always}}");
+    let command = "[/bin/busybox, sleep, '36000']";
+    let container = format!("{{name: app, image: '{IMAGE}', imagePullPolicy: Always, command: {command}}}");
     let pod = format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}, namespace: default}}, spec: {{containers: [{container}], {fields}}}}}"
     );
@@ -84,9 +85,9 @@ async fn with_defaults(kubernetes: Kubernetes) -> Result<()> {
 }
 
 async fn from_open_defaults(kubernetes: Kubernetes) -> Result<()> {
-    let (trow, new) = (Release::new(&kubernetes)?, "mirror: { enabled: true }\n");
-    let old = format!("{new}image: {{ tag: previous }}\n");
-    trow.install(&old).await?;
+    let trow = Release::new(&kubernetes)?;
+    let (old, new) = ("image: { tag: previous }\n", "image: { tag: '' }\n");
+    trow.install(&format!("{old}mirror: {{ enabled: true }}\n")).await?;
     App::new(&kubernetes, 1 << 20).await?.push(&trow, "app").await?;
     let anonymous = Client::new("service", &trow.address().await?);
     let pull = async {
@@ -97,7 +98,7 @@ async fn from_open_defaults(kubernetes: Kubernetes) -> Result<()> {
         }
     };
     let change = async {
-        for (pod, values) in [("upgraded", new), ("rolled-back", &old), ("upgraded-again", new)] {
+        for (pod, values) in [("upgraded", new), ("rolled-back", old), ("upgraded-again", new)] {
             trow.upgrade(values).await?;
             ensure!(host_login(&kubernetes).await?.is_none(), "the previous version would reject this host");
             runs(&kubernetes, pod, "").await?;

@@ -15,7 +15,7 @@ use rustix::process::Signal;
 use trow_raft_types::Digest;
 
 use super::fixture::{ClientFixture, against_prepared_nodes};
-use super::users::{PASSWORD, USERS};
+use super::users::{PASSWORD, USERS, allow_anonymous_pulls};
 
 const PROGRAMS: [&str; 3] = ["docker", "dockerd", "unshare"];
 const REPO: &str = "docker/app";
@@ -51,6 +51,8 @@ async fn run(fixture: &mut ClientFixture) -> Result<()> {
         docker.run_with(&["login", "-u", "alice", "--password-stdin", &push], PASSWORD).await?;
         upgrade(fixture, &docker, &pushed).await?;
         docker.run(&["logout", &push]).await?;
+    } else {
+        allow_anonymous_pulls(&fixture.cluster).await?;
     }
     let refused = docker.expect_failure(&["push", &pushed]).await?;
     ensure!(refused.contains("unauthorized") || refused.contains("denied"), "{refused}");
@@ -72,6 +74,7 @@ fn add_users(cluster: &mut Cluster) -> Result<()> {
     let users = cluster.root().join("users");
     std::fs::write(&users, USERS)?;
     for node in &mut cluster.nodes {
+        node.env.retain(|(name, _)| name != "TROW_AUTH_ANONYMOUS_PUSH");
         node.env.push(("TROW_AUTH_HTPASSWD".to_owned(), users.display().to_string()));
     }
     Ok(())

@@ -213,6 +213,16 @@ struct AuthFixture {
     archive: PathBuf,
 }
 
+/// Sets an access policy with which anyone can pull, and every user can push.
+pub async fn allow_anonymous_pulls(cluster: &Cluster) -> Result<()> {
+    let (file, all) = (cluster.root().join("access.yaml").display().to_string(), "repos: ['**']");
+    let rules = format!("{{who: [anyone], can: [pull], {all}}}, {{who: [users], can: [push], {all}}}");
+    std::fs::write(&file, format!("version: 1\nrules: [{rules}]"))?;
+    let (code, _, error) = cluster.admin.run(&cluster.nodes[0].client, &["access", "set", &file]).await?;
+    ensure!(code == 0, "trow access set: {error}");
+    Ok(())
+}
+
 async fn run(setup: Setup) -> Result<()> {
     let (anonymous_pull, mixed) =
         (matches!(setup, Setup::AnybodyPulls | Setup::Rules), setup == Setup::OldNodes);
@@ -232,11 +242,7 @@ async fn run(setup: Setup) -> Result<()> {
 
     let dir = cluster.root().to_owned();
     if setup == Setup::AnybodyPulls {
-        let (file, all) = (dir.join("access.yaml").display().to_string(), "repos: ['**']");
-        let rules = format!("{{who: [anyone], can: [pull], {all}}}, {{who: [users], can: [push], {all}}}");
-        std::fs::write(&file, format!("version: 1\nrules: [{rules}]"))?;
-        let (code, _, error) = cluster.admin.run(&cluster.nodes[0].client, &["access", "set", &file]).await?;
-        anyhow::ensure!(code == 0, "trow access set: {error}");
+        allow_anonymous_pulls(&cluster).await?;
     }
     let (layout, _) = Layout::multi(&dir.join("layout"), "multi")?;
     let (layer, archive) = (dir.join("layer"), dir.join("layout.tar"));

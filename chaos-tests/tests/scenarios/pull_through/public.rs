@@ -55,9 +55,11 @@ impl Hub {
         let auths =
             serde_json::json!({ "auths": { "docker.io": { "username": "robot", "password": "secret" } } });
         std::fs::write(self.dir.path().join("auth.json"), auths.to_string())?;
-        for client in self.cache.clients() {
-            let is_private = async || Ok(client.manifest("f/docker.io/team/none", "1").await?.status == 401);
-            until("the node has the account", LIMIT, is_private).await?;
+        // A 401 is no proof, because a node without the account relays that of the fetcher.
+        for node in &self.cache.cluster.nodes {
+            let has_account =
+                async || Ok(std::fs::read_to_string(&node.log)?.contains("reloaded upstream configuration"));
+            until("the node has the account", LIMIT, has_account).await?;
         }
         Ok(())
     }
