@@ -43,10 +43,14 @@ jobs:
       fail-fast: false
       matrix:
         shard:
-          - system 1/4
-          - system 2/4
-          - system 3/4
-          - system 4/4
+          - system 1/8
+          - system 2/8
+          - system 3/8
+          - system 4/8
+          - system 5/8
+          - system 6/8
+          - system 7/8
+          - system 8/8
           - kubernetes 1/16
           - kubernetes 2/16
           - kubernetes 3/16

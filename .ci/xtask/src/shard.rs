@@ -9,9 +9,9 @@ use crate::suite::Suite;
 use crate::workspace;
 
 /// The suites that CI splits, and into how many shards. `.github/workflows/ci.yml` lists the same shards.
-const ROTATION: [(Suite, u32); 2] = [(Suite::System, 4), (Suite::Kubernetes, 16)];
+const ROTATION: [(Suite, u32); 2] = [(Suite::System, 8), (Suite::Kubernetes, 16)];
 
-/// The commit trailer that overrides the rotation, as in `CI: system 2/4, kubernetes 7/16`.
+/// The commit trailer that overrides the rotation, as in `CI: system 2/8, kubernetes 7/16`.
 const TRAILER: &str = "CI";
 
 /// One of the parts into which a suite is split, written `K/N` and numbered from 1.
@@ -52,7 +52,7 @@ pub fn print() -> Result<()> {
         eprintln!("warning: the shards do not rotate in a shallow clone; run `git fetch --unshallow`");
     }
     let shards = select(commits, &trailer).with_context(|| {
-        format!("invalid commit trailer; expected, for example, `{TRAILER}: system 2/4, kubernetes 7/16`")
+        format!("invalid commit trailer; expected, for example, `{TRAILER}: system 2/8, kubernetes 7/16`")
     })?;
     for (suite, shard) in shards {
         println!("{} {shard}", suite.name());
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn a_trailer_overrides_only_the_suites_that_it_names() {
-        assert_eq!(selected(0, "kubernetes 7/16\n"), ["system 1/4", "kubernetes 7/16"]);
+        assert_eq!(selected(0, "kubernetes 7/16\n"), ["system 1/8", "kubernetes 7/16"]);
         for trailer in ["kubernetes 3/48, system 2/2", "system  2/2\nkubernetes 3/48\n"] {
             assert_eq!(selected(0, trailer), ["system 2/2", "kubernetes 3/48"]);
         }
