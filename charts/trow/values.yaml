@@ -114,7 +114,7 @@ webhook:
   exemptNamespaces: [kube-system] # Namespaces exempt from admission control. Add your CNI, DNS and storage namespaces. Trow's namespace is always exempt.
   failurePolicy: Fail        # Behaviour while the webhook is unreachable: `Fail` rejects Pods, and `Ignore` admits them unchecked.
   timeoutSeconds: 10         # Timeout of a webhook call.
-  mutate: false              # Enable the mutating webhook, which applies the image policy's `mutate` section.
+  mutate: false              # Apply the image policy's `mutate` section. Images whose content the policy checks are pinned regardless.
   tls:
     existingSecret: ""       # Secret with the webhook's `tls.crt`, `tls.key` and `ca.crt`, for example from cert-manager.
 
@@ -164,7 +164,7 @@ scan:
   trivy:
     image:
       repository: ghcr.io/aquasecurity/trivy # Repository of Trivy's image. It must contain `cp` and a static `/usr/local/bin/trivy`.
-      tag: "0.70.0"          # Tag of Trivy's image.
+      tag: "0.76.1"          # Tag of Trivy's image.
       digest: ""             # Digest of Trivy's image (`sha256:…`). Overrides the tag. Set it in production, because the worker can pull every image.
       pullPolicy: IfNotPresent # Pull policy of Trivy's image: `IfNotPresent`, `Always` or `Never`.
   resources: { requests: { cpu: 1, memory: 2Gi }, limits: { memory: 2Gi } } # Resource requests and limits of the scan worker. Unless they specify `ephemeral-storage`, 10Gi of it is requested.

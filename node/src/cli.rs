@@ -49,7 +49,8 @@ To get started, run `trow dev` for a local three-node cluster, then push to 127.
 single node. To use an existing registry, run `trow login HOST` and `trow ls`.
 
 Exit codes: 0 success; 1 failed, denied or timed out; 2 usage or configuration error; 3 server unreachable or no \
-quorum; 4 backup or restore incomplete; 5 a revocation is in force, but a member has not confirmed it.
+quorum; 4 backup or restore incomplete; 5 a revocation is in force, but a member has not confirmed it; 6 \
+a check is inconclusive, because its data is incomplete or outdated.
 
 Configure `trow serve` with flags, TROW_<SECTION>_<KEY> environment variables or a configuration file. See \
 docs/reference/configuration.md.";
@@ -102,6 +103,7 @@ fn report(failure: Failure) -> ExitCode {
         Failure::Unavailable(_) | Failure::Stale => 3,
         Failure::Incomplete(_) => 4,
         Failure::Unconfirmed(_) => 5,
+        Failure::Inconclusive(_) => 6,
     };
     note(&failure);
     ExitCode::from(code)

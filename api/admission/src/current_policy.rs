@@ -1,8 +1,7 @@
-//! Tracks the active image policy and bounds its staleness.
+//! Tracks the active image policy and its staleness.
 //!
-//! For each review, the node confirms with a quorum that its metadata is current. If that fails, it uses its
-//! local policy as long as the last confirmation is more recent than `webhook.max_staleness`. After that, it
-//! denies all images with a message that explains how to recover, except where its last known policy is not enforced.
+//! For each review, the node confirms with a quorum that its metadata is current. If that fails, it uses its stored
+//! policy, because the other nodes may need a Pod to start. `webhook.max_staleness` can limit that.
 //!
 //! - Staleness is measured from when the last confirmed request was sent, on a monotonic clock that keeps
 //!   running during system suspend. It is checked again after the decision is made.
@@ -20,6 +19,7 @@ use parking_lot::Mutex;
 use trow_api_policy::image_policy::Policy;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
+use trow_raft_types::MemberState;
 
 use crate::pause::{BootInstant, PauseDetector};
 
@@ -37,7 +37,7 @@ const IDLE_CONFIRM_WAIT: Duration = Duration::from_secs(1);
 /// A node's view of the current image policy.
 pub(super) struct CurrentPolicy {
     metadata: Metadata,
-    max_staleness: Duration,
+    max_staleness: Option<Duration>,
     pauses: Arc<PauseDetector>,
     /// How long after a pause a review waits for a quorum.
     after_pause_wait: Duration,
@@ -62,23 +62,48 @@ pub(super) struct ActivePolicy {
     pub(super) policy: Arc<Policy>,
     /// The policy revision, or `None` if no policy has been set.
     pub(super) revision: Option<u64>,
-    /// Upper bound on the policy's staleness, or `None` if a quorum confirmed it or there is no such bound.
-    pub(super) stale: Option<Duration>,
+    /// The policy's age, or `None` if a quorum confirmed it.
+    pub(super) stale: Option<Staleness>,
 }
+
+/// The time since a quorum confirmed the policy, or `None` if none has since this node started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Staleness(pub(super) Option<Duration>);
 
 /// The active policy at a point in time.
 pub(super) struct PolicySnapshot {
     pub(super) active: ActivePolicy,
+    /// Without a quorum, the policies in the log that may or may not have taken effect, oldest first.
+    unapplied: Vec<ActivePolicy>,
+    /// Why the policy must not be enforced, if it exceeds `webhook.max_staleness`.
+    pub(super) expired: Option<String>,
+    /// Whether the node lacks a quorum, and has not just been slow to hear from it.
+    pub(super) lacks_quorum: bool,
     requested_at: BootInstant,
+}
+
+impl PolicySnapshot {
+    /// Returns each policy that may be the last one that this node has received, oldest first.
+    pub(super) fn possible(&self) -> impl Iterator<Item = &ActivePolicy> {
+        std::iter::once(&self.active).chain(&self.unapplied)
+    }
 }
 
 /// An error that prevents a review from being evaluated.
 #[derive(Debug)]
 pub(super) enum PolicyError {
-    /// No usable policy is available. The message tells users and administrators why, and how to recover.
-    Unavailable(String),
+    /// The node has no quorum, and has never had the cluster's metadata.
+    NoState,
+    /// The stored policy is unusable. The message tells users and administrators why, and how to recover.
+    Unusable(String),
     /// Reading the metadata store failed.
     State(StateError),
+}
+
+impl From<StateError> for PolicyError {
+    fn from(cause: StateError) -> PolicyError {
+        PolicyError::State(cause)
+    }
 }
 
 /// Recovery advice for when all Pods are denied.
@@ -89,12 +114,13 @@ const RECOVERY_ADVICE: &str = "restore a majority of the Trow nodes. If this blo
 impl CurrentPolicy {
     /// Creates the tracker and spawns a task that periodically confirms with a quorum until the tracker is dropped.
     /// Requires a Tokio runtime.
-    pub(super) fn new(metadata: Metadata, max_staleness: Duration) -> Arc<CurrentPolicy> {
+    pub(super) fn new(metadata: Metadata, max_staleness: Option<Duration>) -> Arc<CurrentPolicy> {
         let current =
             Arc::new(CurrentPolicy::with_pause_detector(PauseDetector::new(), metadata, max_staleness));
         tokio::spawn(confirm_periodically(
             Arc::downgrade(&current),
-            (max_staleness / 10).clamp(IDLE_INTERVALS.1, IDLE_INTERVALS.0),
+            max_staleness
+                .map_or(IDLE_INTERVALS.0, |limit| (limit / 10).clamp(IDLE_INTERVALS.1, IDLE_INTERVALS.0)),
         ));
         current
     }
@@ -102,7 +128,7 @@ impl CurrentPolicy {
     fn with_pause_detector(
         pauses: Arc<PauseDetector>,
         metadata: Metadata,
-        max_staleness: Duration,
+        max_staleness: Option<Duration>,
     ) -> CurrentPolicy {
         let (confirmed, parsed) = (Mutex::new(None), tokio::sync::Mutex::new(None));
         CurrentPolicy {
@@ -125,53 +151,45 @@ impl CurrentPolicy {
             asked_at = self.pauses.now();
             confirmed = self.confirm(self.confirm_wait(until)).await;
         }
-        let stale = if confirmed { None } else { Some(self.staleness()?) };
-        let Some(revision) = self.revision()? else {
-            let in_force = ActivePolicy { policy: Arc::new(Policy::allow_all()), revision: None, stale };
-            return Ok(PolicySnapshot { active: in_force, requested_at: asked_at });
+        let stale = (!confirmed).then(|| self.staleness());
+        let mut unapplied = Vec::new();
+        if !confirmed {
+            // A joining node's store may lack the policy.
+            let member = self.metadata.local().member(self.metadata.id())?;
+            member.filter(|it| it.state != MemberState::Joining).ok_or(PolicyError::NoState)?;
+            // Read the log first, so that a policy that is applied meanwhile is not missed. If the log is too long to
+            // search, the applied policy is still better than an outage.
+            for (index, document) in self.metadata.unapplied_policies().await.unwrap_or_default() {
+                // It is not cached, because another entry may replace it under the same index.
+                let policy = parse(document).await.map_err(|why| unparsable(index, &why))?;
+                unapplied.push(ActivePolicy { policy, revision: Some(index), stale });
+            }
+        }
+        let revision = self.revision()?;
+        let policy = match revision {
+            Some(revision) => self.parsed(revision).await?,
+            None => Arc::new(Policy::allow_all()),
         };
-        let policy = self.parsed(revision).await?;
+        let is_brief = |Staleness(age)| {
+            self.metadata.leadership().quorum && age.is_some_and(|age| age < 2 * IDLE_INTERVALS.0)
+        };
         Ok(PolicySnapshot {
-            active: ActivePolicy { policy, revision: Some(revision), stale },
+            active: ActivePolicy { policy, revision, stale },
+            unapplied,
+            expired: stale.and_then(|stale| self.expiry(stale)),
+            lacks_quorum: stale.is_some_and(|stale| !is_brief(stale)),
             requested_at: asked_at,
         })
     }
 
-    /// Returns each policy that may be the last one that this node has received, however stale, oldest first: the
-    /// applied one, and any in the log that may or may not have taken effect. Returns none if the policy is unknown.
-    /// They must only be used where none of them is enforced.
-    pub(super) async fn last_known(&self) -> Vec<ActivePolicy> {
-        self.try_last_known().await.unwrap_or_default()
-    }
-
-    async fn try_last_known(&self) -> Option<Vec<ActivePolicy>> {
-        let stale = self.confirmed.lock().map(|last| self.pauses.now().since(last));
-        // Read the log first, so that a policy that is applied meanwhile is not missed.
-        let unapplied = self.metadata.unapplied_policies().await.ok()?;
-        let mut known = Vec::new();
-        match self.revision().ok()? {
-            Some(revision) => known.push((Some(revision), self.parsed(revision).await.ok()?)),
-            // An empty store shows that no policy is set only if a quorum has confirmed it.
-            None => known.extend(stale.map(|_| (None, Arc::new(Policy::allow_all())))),
-        }
-        for (index, document) in unapplied {
-            // It is not cached, because another entry may replace it under the same index.
-            known.push((Some(index), parse(document).await.ok()?));
-        }
-        Some(known.into_iter().map(|(revision, policy)| ActivePolicy { policy, revision, stale }).collect())
-    }
-
-    /// Returns whether the policy is unchanged since `snapshot` was taken. Also returns `false` if the process was
+    /// Returns whether `snapshot` still holds. It does not if the policy has changed or expired, or if the process was
     /// paused in the meantime, because it may have missed a change.
-    ///
-    /// # Errors
-    /// Fails if no quorum confirmed the policy and it is now too stale.
     pub(super) fn is_still_current(&self, snapshot: &PolicySnapshot) -> Result<bool, PolicyError> {
-        if self.pauses.paused_since(snapshot.requested_at) {
+        let may_expire = snapshot.active.stale.is_some() && snapshot.expired.is_none();
+        if self.pauses.paused_since(snapshot.requested_at)
+            || may_expire && self.expiry(self.staleness()).is_some()
+        {
             return Ok(false);
-        }
-        if snapshot.active.stale.is_some() {
-            self.staleness()?;
         }
         Ok(self.revision()? == snapshot.active.revision)
     }
@@ -197,20 +215,22 @@ impl CurrentPolicy {
         confirmed
     }
 
-    /// Returns the upper bound on the local policy's staleness, or an error if it is not within the limit.
-    fn staleness(&self) -> Result<Duration, PolicyError> {
+    fn staleness(&self) -> Staleness {
         let last = *self.confirmed.lock();
-        match last.map(|last| self.pauses.now().since(last)) {
-            Some(age) if age < self.max_staleness => Ok(age),
-            Some(age) => Err(PolicyError::Unavailable(format!(
-                "this Trow node has had no quorum for {} s, longer than webhook.max_staleness, so its policy may be \
-                 stale: {RECOVERY_ADVICE}",
-                age.as_secs()
-            ))),
-            None => Err(PolicyError::Unavailable(format!(
-                "this Trow node has had no quorum since it started, so its policy may be stale: {RECOVERY_ADVICE}"
-            ))),
-        }
+        Staleness(last.map(|last| self.pauses.now().since(last)))
+    }
+
+    /// Returns a message if the staleness is not known to be within `webhook.max_staleness`.
+    fn expiry(&self, Staleness(age): Staleness) -> Option<String> {
+        let limit = self.max_staleness?;
+        let period = match age {
+            Some(age) if age < limit => return None,
+            Some(age) => format!("for {} s, longer than webhook.max_staleness", age.as_secs()),
+            None => "since it started, and webhook.max_staleness is set".to_owned(),
+        };
+        Some(format!(
+            "this Trow node has had no quorum {period}, so its policy may be stale: {RECOVERY_ADVICE}"
+        ))
     }
 
     /// Returns the current policy, which is parsed once per revision.
@@ -225,25 +245,26 @@ impl CurrentPolicy {
                 parsed.insert(fresh).clone()
             }
         };
-        kept.policy.map_err(|why| {
-            PolicyError::Unavailable(format!(
-                "failed to parse policy revision {} ({why}): upgrade this node if a newer version set the policy, \
-                 or set one that `trow policy test` accepts",
-                kept.revision
-            ))
-        })
+        kept.policy.map_err(|why| unparsable(kept.revision, &why))
     }
 
     async fn parse_current(&self, installs: u64) -> Result<ParsedPolicy, PolicyError> {
         let row = self.metadata.local().policy().map_err(PolicyError::State)?;
         let Some(row) = row else {
             // A policy can be replaced but not removed.
-            return Err(PolicyError::Unavailable(
+            return Err(PolicyError::Unusable(
                 "the policy is missing from this node's metadata store".to_owned(),
             ));
         };
         Ok(ParsedPolicy { revision: row.revision, installs, policy: parse(row.document).await })
     }
+}
+
+fn unparsable(revision: u64, why: &str) -> PolicyError {
+    PolicyError::Unusable(format!(
+        "failed to parse policy revision {revision} ({why}): upgrade this node if a newer version set the policy, or \
+         set one that `trow policy test` accepts"
+    ))
 }
 
 async fn parse(document: Bytes) -> Result<Arc<Policy>, String> {
@@ -264,7 +285,7 @@ async fn confirm_periodically(current: Weak<CurrentPolicy>, every: Duration) {
         let is_confirmed = alive.confirm(IDLE_CONFIRM_WAIT).await;
         drop(alive);
         // Retry quickly after a failure. A new cluster starts without a quorum, and until the first confirmation a
-        // single slow response denies a Pod.
+        // single slow response exceeds `webhook.max_staleness`.
         tokio::time::sleep(if is_confirmed { every } else { IDLE_INTERVALS.1 }).await;
     }
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use trow_api_oci::audit::{AuditSink, DeniedImage, DeniedObject, RequestEvent, RequestKind};
 use trow_api_policy::image_policy::{Decision, Mode, Verdict};
 
-use crate::current_policy::ActivePolicy;
-use crate::images::PodImage;
+use crate::current_policy::{ActivePolicy, Staleness};
+use crate::images::{PodImage, ReviewedObject};
 use crate::metrics::{self, AdmissionMetrics};
 use crate::response::{self, AdmissionResponse};
 use crate::review::AdmissionRequest;
@@ -23,8 +23,7 @@ pub(super) struct PendingReview<'a> {
     pub(super) uid: &'a str,
     pub(super) request: &'a AdmissionRequest,
     pub(super) images: &'a [PodImage],
-    /// Whether the object is a Pod, and not a template.
-    pub(super) is_pod: bool,
+    pub(super) object: &'a ReviewedObject,
     /// The time allowed for fact lookups.
     pub(super) lookup_timeout: Duration,
 }
@@ -93,10 +92,9 @@ pub(super) fn build_response(
         let image = decision.image.split('@').next().unwrap_or_default();
         answer.warnings.extend(decision.warnings.iter().map(|why| format!("image {image:?}: {why}")));
     }
-    if let Some(age) = in_force.stale {
-        answer
-            .audit_annotations
-            .push(("policy-age", format!("{} s: not confirmed by a quorum", age.as_secs())));
+    if let Some(Staleness(age)) = in_force.stale {
+        let age = age.map_or("unknown".to_owned(), |age| format!("{} s", age.as_secs()));
+        answer.audit_annotations.push(("policy-age", format!("{age}: not confirmed by a quorum")));
     }
     answer
 }
@@ -129,7 +127,7 @@ pub(super) fn record(
             verdict,
             rule = %decision.rule,
             revision = in_force.revision,
-            stale_s = in_force.stale.map(|age| age.as_secs()),
+            stale_s = in_force.stale.and_then(|Staleness(age)| age).map(|age| age.as_secs()),
             why = truncate_for_log(&decision.why),
             "image evaluated"
         );

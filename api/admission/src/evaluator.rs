@@ -11,18 +11,21 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use trow_api_oci::cooldown::{Consumer, Tenant, Use};
 use trow_api_policy::image_policy::{
-    DecidedBy, Decision, EffectivePolicy, Fact, Facts, Policy, RequiredFacts, Scope, Verdict,
+    DecidedBy, Decision, Denial, EffectivePolicy, Fact, Facts, Mode, Policy, RequiredFacts, Scope, Verdict,
 };
-use trow_api_spec::{ImageName, Repository};
+use trow_api_spec::image::imported;
+use trow_api_spec::{ImageName, Repository, UpstreamName};
 use trow_raft_state::StateError;
 use trow_raft_types::Digest;
+use trow_raft_types::command::SAFE_DEFAULTS_LEVEL;
 
 use crate::admitted::AdmittedImage;
 use crate::current_policy::ActivePolicy;
-use crate::facts::{FactSources, look_up};
+use crate::facts::{FactSources, look_up, reference};
 use crate::image_names::{ImageNameResolver, ResolvedImage};
-use crate::images::PodImage;
-use crate::mutate::{has_minimum, mirror_pins, mutates};
+use crate::images::{ObjectKind, PodImage, ReviewedObject};
+use crate::mutate::{has_minimum, mirror_pins};
+use crate::pinning::{Pinning, mutates, pins};
 use crate::signature::Purpose;
 
 /// Maximum number of images per review whose facts are looked up concurrently.
@@ -32,6 +35,7 @@ pub(super) const IMAGE_CONCURRENCY: usize = 8;
 pub(super) struct ImageEvaluator {
     pub(super) names: ImageNameResolver,
     pub(super) sources: FactSources,
+    pub(super) pinning: Pinning,
 }
 
 /// The context shared by all images of a review.
@@ -43,8 +47,7 @@ pub(super) struct ReviewContext<'a> {
     /// Additional hostnames of this registry that are not in the configuration.
     pub(super) other_hosts: &'a [String],
     pub(super) namespace: &'a str,
-    /// Whether the images are those of a Pod, which mutation has already seen.
-    pub(super) is_pod: bool,
+    pub(super) object: &'a ReviewedObject,
     /// Collects the upstream images that the review allows.
     pub(super) admitted: &'a Mutex<Vec<AdmittedImage>>,
     pub(super) purpose: Purpose,
@@ -78,12 +81,21 @@ impl ImageEvaluator {
         context: ReviewContext<'_>,
         text: &str,
     ) -> Decision {
-        let ReviewContext { active: in_force, other_hosts, purpose, deadline, namespace, .. } = context;
+        let ReviewContext { active: in_force, other_hosts, object, deadline, namespace, .. } = context;
         let (written, image) = match self.names.parse(text, other_hosts) {
             Ok(resolved) => resolved,
             Err(invalid) => return policy.decide_invalid_reference(&invalid),
         };
         let (mut admitted, required) = decide_by_names(policy, &image);
+        if admitted.verdict == Verdict::Allow
+            && admitted.rule != DecidedBy::NotSet
+            && self.is_denylisted(&image)
+        {
+            admitted = self.denylist_denial(admitted);
+            if !admitted.is_admitted() {
+                return with_written_name(admitted, &written);
+            }
+        }
         let tenant = Tenant {
             namespace,
             tag: image.name.tag.as_ref(),
@@ -99,7 +111,7 @@ impl ImageEvaluator {
         for (name, needs) in &required {
             let mut facts = match found.take().filter(|(of, _)| *of == needs) {
                 Some((_, facts)) => facts,
-                None => self.sources.find(purpose, target, in_force, needs, tenant, deadline).await,
+                None => self.sources.find(context, target, needs, tenant).await,
             };
             self.accept_pinned(context, &image, &mut facts).await;
             if let (Fact::Known(Some(found)), Some(minimum)) = (&facts.release_age, needs.release_age) {
@@ -119,8 +131,9 @@ impl ImageEvaluator {
         if let Some((digest, minimum)) = age.filter(|_| admitted.verdict == Verdict::Allow) {
             admitted
                 .warnings
-                .extend(self.sources.held_back_warnings(target, digest, tenant, minimum, deadline).await);
+                .extend(self.sources.lost_warning(target, digest, tenant, minimum, deadline).await);
         }
+        admitted = self.check_pinning(policy, &image, object.kind, admitted);
         admitted.warnings.dedup();
         context.admitted.lock().extend(self.admission(
             &in_force.policy,
@@ -131,13 +144,43 @@ impl ImageEvaluator {
         with_written_name(admitted, &written)
     }
 
+    /// Returns whether the cluster is past the upgrade to safe defaults, during which new denials only warn.
+    pub(super) fn has_safe_defaults(&self) -> bool {
+        self.sources.metadata.check_level(SAFE_DEFAULTS_LEVEL).is_ok()
+    }
+
+    /// Returns whether `upstream.deny` makes this registry refuse the image, so that a runtime would fetch it directly.
+    pub(super) fn is_denylisted(&self, image: &ResolvedImage) -> bool {
+        let Some(Repository::Upstream(pulled)) = &image.repository else { return false };
+        // This name lacks an explicit port 443.
+        let canonical = UpstreamName::new(image.name.host.clone(), &image.name.path);
+        let is_imported = |reference| {
+            imported::find(&self.sources.metadata.local(), pulled, &reference).is_ok_and(|it| it.is_some())
+        };
+        canonical.iter().chain([pulled]).any(|name| self.sources.upstreams.is_denylisted(name))
+            && !reference(&image.name).is_some_and(is_imported)
+    }
+
+    fn denylist_denial(&self, allowed: Decision) -> Decision {
+        let is_waived = allowed.mode == Mode::Enforce && !self.has_safe_defaults();
+        Decision {
+            verdict: Verdict::Deny,
+            mode: if is_waived { Mode::Warn } else { allowed.mode },
+            rule: DecidedBy::UpstreamDeny,
+            denial: Some(Denial::UpstreamDenied),
+            why: "the repository is on the registry's denylist: use another image, or ask an administrator"
+                .to_owned(),
+            ..allowed
+        }
+    }
+
     /// Returns an upstream image with the digest that mutation will add, if a minimum release age affects that digest.
     pub(super) async fn as_pinned(
         &self,
         context: ReviewContext<'_>,
         image: &ResolvedImage,
     ) -> Option<ResolvedImage> {
-        if context.is_pod || image.name.digest.is_some() {
+        if context.object.kind != ObjectKind::Template || image.name.digest.is_some() {
             return None;
         }
         let name =
@@ -150,7 +193,9 @@ impl ImageEvaluator {
         let policy = &context.active.policy;
         let applies = has_minimum(context, image)
             && context.scope.possible().any(|section| mutates(section, image))
-            && (policy.mutate().tag_to_digest || mirror_pins(self, context, image).await);
+            && (policy.mutate().tag_to_digest
+                || context.scope.possible().any(|section| pins(section, image))
+                || mirror_pins(self, context, image).await);
         let digest =
             self.sources.pinned_digest(image, policy, (context.namespace, context.scope), context.deadline);
         if let Fact::Known(digest) = look_up(applies, context.deadline, digest).await { digest } else { None }

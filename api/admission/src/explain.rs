@@ -4,6 +4,7 @@
 //! neither counted in metrics nor logged.
 
 mod signatures;
+mod workloads;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,6 @@ use trow_api_oci::cooldown::Tenant;
 use trow_api_oci::migration::Migrations;
 use trow_api_oci::trust_roots::{self, missing_root};
 use trow_api_oci::upstreams::Upstreams;
-use trow_api_oci::workloads;
 use trow_api_policy::access::{Permissions, Verb};
 use trow_api_policy::image_policy::{
     DecidedBy, Decision, Denial, Fact, Labels, Policy, ScanCheck, Scope, Verdict,
@@ -33,12 +33,14 @@ use crate::evaluator::{
 };
 use crate::facts::{FactSources, ImageFacts};
 use crate::image_names::{ImageNameResolver, ResolvedImage};
+use crate::images::ReviewedObject;
 use crate::kept_images;
-use crate::mutate::mutates;
 use crate::namespaces::Namespaces;
+use crate::pinning::{Pinning, mutates, pins};
 use crate::policy_warnings::{self, PrivateUpstreams};
 use crate::scans::ScanResults;
 use crate::signature::{Purpose, Verifier};
+pub use workloads::WorkloadWarning;
 
 /// The timeout for the lookups of [`Explainer::check_scan`].
 const SCAN_CHECK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -105,7 +107,7 @@ impl Explainer {
         blobs: Arc<dyn Blobs>,
         upstreams: Arc<dyn Upstreams>,
         migrations: Migrations,
-        (namespaces, scans): (Arc<dyn Namespaces>, Arc<dyn ScanResults>),
+        (namespaces, scans, pinning): (Arc<dyn Namespaces>, Arc<dyn ScanResults>, Pinning),
         hostnames: &[String],
         prefixes: &Prefixes,
     ) -> Explainer {
@@ -113,7 +115,7 @@ impl Explainer {
             Verifier::new(metadata.clone(), blobs.clone(), upstreams.clone(), migrations.clone());
         let sources = FactSources { metadata, blobs, upstreams, migrations, signatures, namespaces, scans };
         let evaluator =
-            Arc::new(ImageEvaluator { names: ImageNameResolver::new(hostnames, prefixes), sources });
+            Arc::new(ImageEvaluator { names: ImageNameResolver::new(hostnames, prefixes), sources, pinning });
         Explainer { evaluator, private_upstreams: None }
     }
 
@@ -149,6 +151,7 @@ impl Explainer {
         about_names.extend(kept_images::warnings(policy, &self.evaluator.sources.metadata.local())?);
         about_names
             .extend(self.mirror_login_warning(policy).map(|(text, remedy)| format!("{text}: {remedy}")));
+        about_names.extend(self.workload_warnings(policy)?);
         for (name, identity) in policy.identities() {
             let root = &identity.trust_root;
             if trust_roots::find(&self.evaluator.sources.metadata.local(), root)?.is_none() {
@@ -164,7 +167,7 @@ impl Explainer {
             )
         });
         let untracked = !policy.vulnerability_controllers().is_empty()
-            && !workloads::are_recorded(&self.evaluator.sources.metadata.local())?;
+            && !trow_api_oci::workloads::are_recorded(&self.evaluator.sources.metadata.local())?;
         about_names.extend(untracked.then(|| {
             "vulnerabilityControllers has no effect until running images are tracked: set retention.running = true".to_owned()
         }));
@@ -195,7 +198,7 @@ impl Explainer {
             scope,
             other_hosts: &other_hosts,
             namespace,
-            is_pod: false,
+            object: &ReviewedObject::default(),
             admitted: &Mutex::default(),
             purpose,
             user: "",
@@ -279,10 +282,10 @@ impl Explainer {
                 .boxed()
                 .await;
         }
-        let adds_digest = context.active.policy.mutate().tag_to_digest
-            && parsed
-                .as_ref()
-                .is_some_and(|(_, image)| context.scope.possible().any(|it| mutates(it, image)));
+        let tag_to_digest = context.active.policy.mutate().tag_to_digest;
+        let adds_digest = parsed.as_ref().is_some_and(|(_, image)| {
+            context.scope.possible().any(|it| pins(it, image) || tag_to_digest && mutates(it, image))
+        });
         let asks_others = question.resolve && matches!(decision.rule, DecidedBy::RequireDigest(_));
         let to_resolve = parsed.filter(|(_, image)| {
             image.name.digest.is_none()

@@ -14,6 +14,7 @@ use trow_api_oci::Blobs;
 use trow_api_oci::cooldown::Tenant;
 use trow_api_oci::migration::{Migrations, tolerate};
 use trow_api_oci::upstreams::{PullError, Upstreams};
+use trow_api_oci::workloads::placement::Placement;
 use trow_api_policy::image_policy::{
     Fact, Facts, Labels, Policy, ReplicationStatus, RequiredFacts, ScanFacts, ScanOutcome, ScanRequirement,
 };
@@ -26,6 +27,7 @@ use trow_raft_types::{Digest, Reference, RepoName, clock};
 pub use details::ImageFacts;
 
 use crate::current_policy::ActivePolicy;
+use crate::evaluator::ReviewContext;
 use crate::image_names::ResolvedImage;
 use crate::namespaces::Namespaces;
 use crate::replication;
@@ -48,15 +50,13 @@ pub(super) struct FactSources {
 }
 
 impl FactSources {
-    /// Looks up the facts in `needs` concurrently, until `deadline`.
+    /// Looks up the facts in `needs` concurrently, until the review's deadline.
     pub(super) async fn find(
         &self,
-        purpose: Purpose,
+        ReviewContext { active: in_force, object, purpose, deadline, .. }: ReviewContext<'_>,
         image: &ResolvedImage,
-        in_force: &ActivePolicy,
         needs: &RequiredFacts,
         tenant: Tenant<'_>,
-        deadline: Instant,
     ) -> Facts {
         let signed_by = self.signed_by(purpose, image, in_force, &needs.signed_by, None);
         let attestations = needs.attestations.iter().map(|required| async move {
@@ -75,7 +75,11 @@ impl FactSources {
                 deadline,
                 self.release_age(image, tenant, needs.release_age.unwrap_or_default())
             ),
-            look_up(needs.scan.is_some(), deadline, self.scan_outcome(purpose, image, needs.scan)),
+            look_up(
+                needs.scan.is_some(),
+                deadline,
+                self.scan_outcome(purpose, image, needs.scan, &object.placement)
+            ),
         );
         let scan = ScanFacts { outcome, now: clock::now_seconds(), ..ScanFacts::default() };
         Facts { exists, digest, replicated, signed_by, attestations, release_age, scan }
@@ -142,6 +146,7 @@ impl FactSources {
         purpose: Purpose,
         image: &ResolvedImage,
         needs: Option<ScanRequirement>,
+        placement: &Placement,
     ) -> Result<ScanOutcome, String> {
         let repository = image.repository.as_ref().ok_or_else(name_too_long)?;
         let digest = match reference(&image.name) {
@@ -149,7 +154,7 @@ impl FactSources {
             None => None,
         };
         match digest.zip(needs) {
-            Some((digest, needs)) => self.scans.look_up(repository, digest, needs, purpose).await,
+            Some((digest, needs)) => self.scans.look_up(repository, digest, needs, placement, purpose).await,
             None => {
                 Ok(ScanOutcome::NotScanned("the image was not found, so it cannot be scanned".to_owned()))
             }
@@ -239,7 +244,7 @@ fn name_too_long() -> String {
 }
 
 /// Returns the reference that a pull would request: the digest if present, otherwise the tag.
-fn reference(image: &ImageName) -> Option<Reference> {
+pub(crate) fn reference(image: &ImageName) -> Option<Reference> {
     match (&image.digest, &image.tag) {
         (Some(digest), _) => Some(Reference::Digest(*digest)),
         (None, tag) => tag.clone().map(Reference::Tag),

@@ -7,6 +7,7 @@
 use std::collections::HashSet;
 
 use serde_json::Value;
+use trow_api_oci::workloads::placement::Placement;
 use trow_api_spec::text::excerpt;
 
 use crate::review::{AdmissionRequest, Operation};
@@ -79,7 +80,26 @@ pub(super) enum ToEvaluate {
     /// No image needs evaluation, so the object is allowed.
     Nothing,
     /// The images of a Pod or Pod template.
-    Images { is_pod: bool, images: Vec<PodImage> },
+    Images { object: ReviewedObject, images: Vec<PodImage> },
+}
+
+/// The properties of an object that matter for all its images. The default is a template that may run anywhere.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct ReviewedObject {
+    pub(super) kind: ObjectKind,
+    pub(super) placement: Placement,
+}
+
+/// What an object is to the kubelet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum ObjectKind {
+    /// An object from which a controller creates Pods.
+    #[default]
+    Template,
+    /// A Pod. Validation sees it after mutation.
+    Pod,
+    /// The reflection of a static Pod, which its kubelet runs whatever the review decides.
+    MirrorPod,
 }
 
 /// Returns the images in `request` that need evaluation.
@@ -119,8 +139,18 @@ pub(super) fn images_to_evaluate(request: &AdmissionRequest) -> Result<ToEvaluat
     // A template may contain a placeholder for a controller or another webhook to fill in. The actual image is
     // evaluated when the Pod is created.
     images.retain(|named| is_pod || !is_placeholder(&named.image));
-    Ok(if images.is_empty() { ToEvaluate::Nothing } else { ToEvaluate::Images { is_pod, images } })
+    let kind = match is_pod {
+        false => ObjectKind::Template,
+        true if request.object["metadata"]["annotations"].get(MIRROR_POD).is_some() => ObjectKind::MirrorPod,
+        true => ObjectKind::Pod,
+    };
+    let placement = Placement::of(path.iter().fold(&request.object, |value, key| &value[key]));
+    let object = ReviewedObject { kind, placement };
+    Ok(if images.is_empty() { ToEvaluate::Nothing } else { ToEvaluate::Images { object, images } })
 }
+
+/// The annotation that identifies a mirror Pod.
+const MIRROR_POD: &str = "kubernetes.io/config.mirror";
 
 /// The placeholder image of Istio gateways, which Istio's injector replaces with the proxy image.
 const ISTIO_PLACEHOLDER: &str = "auto";

@@ -102,9 +102,7 @@ fn in_namespaces(
             let list = if age.is_kept { &mut lists.kept } else { &mut lists.denied };
             list.entry((age.age, image.to_string())).or_default().insert(user.clone());
         }
-        let mutate = policy.mutate();
-        let is_pinned = (mutate.tag_to_digest || mutate.mirror.is_some())
-            && scope.possible().all(|section| section.mutates(&image));
+        let is_pinned = scope.possible().all(|section| section.mutates(&image));
         for tag in record.tags.keys() {
             let (list, age) = match is_pinned {
                 true if is_ambiguous(releases, (namespace, tag), digest, minimum)? => {

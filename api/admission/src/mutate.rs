@@ -1,5 +1,6 @@
 //! Rewrites a Pod's images: pins tags to their current digests, and redirects upstream images to this registry.
 //!
+//! - An image whose content an enforced policy checks is always pinned. Everything else needs the `mutate` section.
 //! - The tag is kept alongside the digest, so that tag rules still apply.
 //! - The original references are saved in an annotation. User-supplied entries that are inconsistent with the
 //!   Pod are removed.
@@ -20,30 +21,29 @@ use crate::evaluator::{IMAGE_CONCURRENCY, ImageEvaluator, ReviewContext, decide_
 use crate::facts::look_up;
 use crate::image_names::ResolvedImage;
 use crate::images::{self, PodImage};
+use crate::pinning::{mutates, pins};
 use crate::review::AdmissionRequest;
 
 /// The annotation that stores the original image references, as a JSON object keyed by container.
 pub const ORIGINAL_IMAGES: &str = "trow.io/original-images";
-/// The annotation that identifies a mirror Pod.
-const MIRROR_POD: &str = "kubernetes.io/config.mirror";
 
 /// Returns the JSON Patch operations that rewrite `images` in the Pod, or an empty list if nothing changes.
 pub(super) async fn patch(
     judge: &ImageEvaluator,
     context: ReviewContext<'_>,
+    mutate: &Mutate,
     request: &AdmissionRequest,
     images: &[PodImage],
 ) -> Vec<Value> {
-    let (pod, mutate) = (&request.object, context.active.policy.mutate());
+    let pod = &request.object;
     let annotations = pod.pointer("/metadata/annotations");
-    let is_mirror_pod = annotations.and_then(|all| all.get(MIRROR_POD)).is_some();
-    if is_mirror_pod || *mutate == Mutate::default() {
+    if *mutate == Mutate::default() && !context.active.policy.pins_digests() {
         return Vec::new();
     }
     let running = images_by_location(&request.old_object);
     // Iterate by index: the compiler does not accept a closure over the references here.
-    let rewritings =
-        (0..images.len()).map(|at| rewrite(judge, context, &images[at], running.get(&images[at].location())));
+    let rewritings = (0..images.len())
+        .map(|at| rewrite(judge, context, mutate, &images[at], running.get(&images[at].location())));
     let rewritten: Vec<Option<String>> = stream::iter(rewritings).buffered(IMAGE_CONCURRENCY).collect().await;
     let rewritten = images.iter().zip(rewritten).filter_map(|(named, image)| Some((named, image?)));
     let rewritten: Vec<(&PodImage, String)> =
@@ -58,15 +58,18 @@ pub(super) async fn patch(
 async fn rewrite(
     judge: &ImageEvaluator,
     context: ReviewContext<'_>,
+    mutate: &Mutate,
     image: &PodImage,
     running: Option<&String>,
 ) -> Option<String> {
     let (written, resolved) = judge.names.parse(&image.image, context.other_hosts).ok()?;
-    let (mutate, sections) = (context.active.policy.mutate(), || context.scope.possible());
+    let sections = || context.scope.possible();
     let is_mutated = !image.is_preloaded && sections().all(|policy| mutates(policy, &resolved));
     // Neither a pull policy nor unknown labels may detach a requirement from the digest that it checks.
     let must_pin = || sections().any(|policy| mutates(policy, &resolved) && needs_digest(policy, &resolved));
-    let pin = mutate.tag_to_digest && written.digest.is_none() && (is_mutated || must_pin());
+    let pin = written.digest.is_none()
+        && (sections().any(|policy| pins(policy, &resolved))
+            || mutate.tag_to_digest && (is_mutated || must_pin()));
     let mirror = mutate.mirror.as_ref().filter(|_| is_mutated);
     let moved = mirror.and_then(|mirror| mirrored_name(mirror, &written, &resolved));
     let may_pin = mirror.is_some() && written.digest.is_none() && has_minimum(context, &resolved);
@@ -122,22 +125,11 @@ pub(crate) async fn mirror_pins(
         && judge.sources.is_tag_unusable(image, policy, tenant, context.deadline).await
 }
 
-/// Returns whether `mutate` applies to the image. A rule for any name of a pushed image can switch it off.
-pub(crate) fn mutates(policy: EffectivePolicy<'_>, image: &ResolvedImage) -> bool {
-    let is_pushed = matches!(image.repository, Some(Repository::Local(_)));
-    policy.mutates(&image.name) && (!is_pushed || image.aliases.iter().all(|alias| policy.mutates(alias)))
-}
-
 /// Returns whether the policy requires a digest for the image, or checks the one that its tag points to.
 fn needs_digest(policy: EffectivePolicy<'_>, image: &ResolvedImage) -> bool {
     let (decision, required) = decide_by_names(policy, image);
     matches!(decision.rule, DecidedBy::RequireDigest(_))
-        || required.iter().any(|(_, needs)| {
-            !needs.signed_by.is_empty()
-                || !needs.attestations.is_empty()
-                || needs.release_age.is_some()
-                || needs.scan.is_some()
-        })
+        || required.iter().any(|(_, needs)| needs.depends_on_content())
 }
 
 fn images_by_location(pod: &Value) -> HashMap<String, String> {

@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use trow_api_oci::audit::{AuditSink, RequestEvent, RequestKind};
-use trow_api_policy::image_policy::{Decision, Mode, Scope};
+use trow_api_policy::image_policy::{Decision, Mode, Mutate, Scope};
+use trow_api_spec::{Error, Problem};
 use trow_raft_state::StateError;
 
 use crate::admitted::{AdmissionRecorder, AdmittedImage};
-use crate::current_policy::{ActivePolicy, CurrentPolicy, PolicyError};
+use crate::current_policy::{ActivePolicy, CurrentPolicy, PolicyError, PolicySnapshot};
 use crate::decisions::{self, PendingReview, truncate_for_log};
 use crate::evaluator::{ImageEvaluator, ReviewContext};
 use crate::metrics::AdmissionMetrics;
@@ -24,6 +25,16 @@ use crate::signature::Purpose;
 const ATTEMPTS_MAX: usize = 3;
 const STALE_WARNING: &str =
     "this Trow node has no quorum, and used its last known image policy, which may be stale";
+const NO_STATE: &str = "this Trow node has not joined its cluster yet, so it has no image policy: try again";
+
+/// What a mutating webhook changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mutation {
+    /// It pins the images whose content the policy checks.
+    Pin,
+    /// It also applies the policy's `mutate` section.
+    Full,
+}
 
 /// Responds to parsed reviews.
 pub(super) struct Reviewer {
@@ -37,18 +48,14 @@ pub(super) struct Reviewer {
 
 impl Reviewer {
     /// Responds to a review of the validating webhook.
-    pub(super) async fn validate(&self, review: &PendingReview<'_>) -> Result<AdmissionResponse, StateError> {
+    pub(super) async fn validate(&self, review: &PendingReview<'_>) -> Result<AdmissionResponse, Error> {
         let images = review.images.iter().map(|named| named.image.as_str());
         self.seen.record(review.request.namespace(), images, Instant::now());
         let until = Instant::now() + review.lookup_timeout;
         let why = match self.validate_by_current_policy(review, until).await {
             Ok(response) => return Ok(response),
-            Err(PolicyError::State(cause)) => return Err(cause),
-            Err(PolicyError::Unavailable(why)) => why,
+            Err(error) => unusable(error)?,
         };
-        if let Some(response) = self.validate_by_unenforced_policy(review, until).await? {
-            return Ok(response);
-        }
         self.metrics.record_decision("deny", "noQuorum".to_owned());
         let (uid, user) = (review.uid, truncate_for_log(&review.request.user_info.username));
         let namespace = truncate_for_log(review.request.namespace());
@@ -62,19 +69,30 @@ impl Reviewer {
     }
 
     /// Responds to a review of the mutating webhook. Without a usable policy, the Pod is left unchanged.
-    pub(super) async fn mutate(&self, review: &PendingReview<'_>) -> Result<AdmissionResponse, StateError> {
+    pub(super) async fn mutate(
+        &self,
+        review: &PendingReview<'_>,
+        mutation: Mutation,
+    ) -> Result<AdmissionResponse, Error> {
         let until = Instant::now() + review.lookup_timeout;
-        let active = match self.policy.snapshot(until).await {
-            Ok(snapshot) => snapshot.active,
-            Err(PolicyError::State(cause)) => return Err(cause),
-            Err(PolicyError::Unavailable(_)) => return Ok(AdmissionResponse::default()),
+        let snapshot = match self.policy.snapshot(until).await {
+            Ok(snapshot) => snapshot,
+            Err(error) => return unusable(error).map(|_| AdmissionResponse::default()),
         };
-        let scope = self.scope(&active, review.request.namespace(), until).await;
-        let other_hosts = self.evaluator.other_hosts(&active.policy)?;
-        let admitted = Mutex::default();
-        let context = context(review, &active, &scope, &other_hosts, &admitted, until);
-        let patch = mutate::patch(&self.evaluator, context, review.request, review.images).await;
-        Ok(AdmissionResponse { patch, ..AdmissionResponse::default() })
+        for active in snapshot.possible().filter(|_| snapshot.expired.is_none()) {
+            let scope = self.scope(active, review.request.namespace(), until).await;
+            let other_hosts =
+                self.evaluator.other_hosts(&active.policy).map_err(|cause| Error::internal(&cause))?;
+            let admitted = Mutex::default();
+            let context = context(review, active, &scope, &other_hosts, &admitted, until);
+            let section =
+                if mutation == Mutation::Full { active.policy.mutate() } else { &Mutate::default() };
+            let patch = mutate::patch(&self.evaluator, context, section, review.request, review.images).await;
+            if !patch.is_empty() {
+                return Ok(AdmissionResponse { patch, ..AdmissionResponse::default() });
+            }
+        }
+        Ok(AdmissionResponse::default())
     }
 
     /// Responds to a review that cannot be evaluated for the reason `why`. It is admitted only if a policy is set
@@ -85,29 +103,25 @@ impl Reviewer {
         namespace: Option<&str>,
         why: &str,
         lookup_timeout: Duration,
-    ) -> AdmissionResponse {
+    ) -> Result<AdmissionResponse, Error> {
         let until = Instant::now() + lookup_timeout;
-        let mut policies = match self.policy.snapshot(until).await {
-            Ok(snapshot) => vec![snapshot.active],
-            Err(_) => self.policy.last_known().await,
+        let is_enforced = match (self.policy.snapshot(until).await, namespace) {
+            (Err(error), _) => unusable(error).map(|_| true)?,
+            (Ok(snapshot), _) if snapshot.possible().all(|active| active.revision.is_none()) => true,
+            (Ok(snapshot), Some(namespace)) => self.may_enforce(&snapshot, namespace, until).await,
+            (Ok(snapshot), None) => snapshot.possible().any(|active| active.policy.is_enforcing()),
         };
-        policies.retain(|active| active.revision.is_some());
-        let is_enforced = policies.is_empty()
-            || match namespace {
-                Some(namespace) => self.any_may_enforce(&policies, namespace, until).await,
-                None => policies.iter().any(|active| active.policy.is_enforcing()),
-            };
         let logged = truncate_for_log(why);
         if !is_enforced {
             tracing::info!(target: "trow_api::admission", uid, why = logged, "admitted malformed admission review");
             let warnings = vec![format!("not evaluated because the admission review is malformed: {why}")];
-            return AdmissionResponse { warnings, ..AdmissionResponse::default() };
+            return Ok(AdmissionResponse { warnings, ..AdmissionResponse::default() });
         }
         tracing::info!(target: "trow_api::admission", uid, why = logged, "denied malformed admission review");
         let why = format!("request denied because the admission review is malformed: {why}");
         let event = RequestEvent::new(RequestKind::AdmissionDenied);
         self.audit_log.record(&RequestEvent { reason: Some(&why), ..event });
-        AdmissionResponse::deny(why)
+        Ok(AdmissionResponse::deny(why))
     }
 
     /// Evaluates the images against the current policy, and retries if the policy changes during fact lookups. Even
@@ -117,50 +131,39 @@ impl Reviewer {
         review: &PendingReview<'_>,
         until: Instant,
     ) -> Result<AdmissionResponse, PolicyError> {
-        let mut attempts = 1;
+        let (namespace, mut attempts) = (review.request.namespace(), 1);
         loop {
             let snapshot = self.policy.snapshot(until).await?;
-            let active = &snapshot.active;
-            let scope = self.scope(active, review.request.namespace(), until).await;
-            let (decisions, admitted) =
-                self.decide(review, active, &scope, until).await.map_err(PolicyError::State)?;
+            if let Some(why) = &snapshot.expired
+                && self.may_enforce(&snapshot, namespace, until).await
+            {
+                return Err(PolicyError::Unusable(why.clone()));
+            }
+            // Each policy that may be in force must admit the object.
+            let (mut active, mut decisions, mut admitted) = (&snapshot.active, Vec::new(), Vec::new());
+            for possible in snapshot.possible() {
+                if decisions.iter().all(Decision::is_admitted) {
+                    active = possible;
+                    (decisions, admitted) = self.decide(review, active, until).await?;
+                }
+            }
             if self.policy.is_still_current(&snapshot)? || attempts == ATTEMPTS_MAX {
                 if !review.request.is_dry_run() && decisions.iter().all(Decision::is_admitted) {
-                    self.admissions.record(&self.evaluator.sources, review.request.namespace(), admitted);
+                    self.admissions.record(&self.evaluator.sources, namespace, admitted);
                 }
-                return Ok(self.respond(review, active, &decisions));
+                let mut response = self.respond(review, active, &decisions);
+                // `mode: audit` shows nothing to the user.
+                if snapshot.lacks_quorum && decisions.iter().any(|decision| decision.mode != Mode::Audit) {
+                    response.warnings.insert(0, STALE_WARNING.to_owned());
+                }
+                return Ok(response);
             }
             attempts += 1;
         }
     }
 
-    /// Evaluates the images against a policy that is too stale to enforce. Returns `None` if the policy is unknown,
-    /// or may be enforced in the namespace.
-    async fn validate_by_unenforced_policy(
-        &self,
-        review: &PendingReview<'_>,
-        until: Instant,
-    ) -> Result<Option<AdmissionResponse>, StateError> {
-        let (mut policies, namespace) = (self.policy.last_known().await, review.request.namespace());
-        let Some(active) = policies.pop() else { return Ok(None) };
-        let scope = self.scope(&active, namespace, until).await;
-        if scope.may_enforce() || self.any_may_enforce(&policies, namespace, until).await {
-            return Ok(None);
-        }
-        let (decisions, _) = self.decide(review, &active, &scope, until).await?;
-        let mut response = self.respond(review, &active, &decisions);
-        if active.stale.is_none() {
-            response.audit_annotations.push(("policy-age", "unknown: not confirmed by a quorum".to_owned()));
-        }
-        // `mode: audit` shows nothing to the user.
-        if decisions.iter().any(|decision| decision.mode == Mode::Warn) {
-            response.warnings.insert(0, STALE_WARNING.to_owned());
-        }
-        Ok(Some(response))
-    }
-
-    async fn any_may_enforce(&self, policies: &[ActivePolicy], namespace: &str, until: Instant) -> bool {
-        for active in policies {
+    async fn may_enforce(&self, snapshot: &PolicySnapshot, namespace: &str, until: Instant) -> bool {
+        for active in snapshot.possible() {
             if self.scope(active, namespace, until).await.may_enforce() {
                 return true;
             }
@@ -177,9 +180,9 @@ impl Reviewer {
         &self,
         review: &PendingReview<'_>,
         active: &ActivePolicy,
-        scope: &Scope<'_>,
         until: Instant,
     ) -> Result<(Vec<Decision>, Vec<AdmittedImage>), StateError> {
+        let scope = &self.scope(active, review.request.namespace(), until).await;
         let (other_hosts, admitted) = (self.evaluator.other_hosts(&active.policy)?, Mutex::default());
         let context = context(review, active, scope, &other_hosts, &admitted, until);
         let decisions = self.evaluator.decide(context, review.images).await;
@@ -198,6 +201,15 @@ impl Reviewer {
     }
 }
 
+/// Returns why the policy is unusable. Any other error fails the request, so that the API server may try another node.
+fn unusable(error: PolicyError) -> Result<String, Error> {
+    match error {
+        PolicyError::Unusable(why) => Ok(why),
+        PolicyError::NoState => Err(Error::new(Problem::Unavailable, NO_STATE)),
+        PolicyError::State(cause) => Err(Error::internal(&cause)),
+    }
+}
+
 fn context<'a>(
     review: &PendingReview<'a>,
     active: &'a ActivePolicy,
@@ -211,7 +223,7 @@ fn context<'a>(
         scope,
         other_hosts,
         namespace: review.request.namespace(),
-        is_pod: review.is_pod,
+        object: review.object,
         admitted,
         purpose: if review.request.is_dry_run() { Purpose::DryRun } else { Purpose::Run },
         user: &review.request.user_info.username,

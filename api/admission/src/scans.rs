@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use tokio::time::Instant;
+use trow_api_oci::workloads::placement::Placement;
 use trow_api_policy::image_policy::{Fact, Mode, ScanCheck, ScanFacts, ScanOutcome, ScanRequirement, Scope};
 use trow_api_spec::Repository;
 use trow_raft_types::{Digest, clock};
@@ -10,6 +11,7 @@ use crate::decisions::truncate_for_log;
 use crate::evaluator::{ImageEvaluator, ReviewContext};
 use crate::facts::look_up;
 use crate::image_names::ResolvedImage;
+use crate::images::ObjectKind;
 use crate::signature::Purpose;
 
 const ONLY_REPLACEMENTS: &str =
@@ -37,8 +39,8 @@ pub trait ScanResults: Send + Sync + 'static {
     /// Returns a message for the user if that is unknown.
     async fn has_run(&self, namespace: &str, digest: Digest) -> Result<bool, String>;
 
-    /// Returns the result for the image that a pull of `digest` would return. If it is not current and the image is
-    /// about to run, requests a scan without waiting for it.
+    /// Returns the result for the image that a pull of `digest` would return on the platforms of `placement`. If it is
+    /// not current and the image is about to run, requests a scan without waiting for it.
     ///
     /// # Errors
     /// Returns a message for the user if it is unknown whether there is a result.
@@ -47,6 +49,7 @@ pub trait ScanResults: Send + Sync + 'static {
         repository: &Repository,
         digest: Digest,
         needs: ScanRequirement,
+        placement: &Placement,
         purpose: Purpose,
     ) -> Result<ScanOutcome, String>;
 }
@@ -69,6 +72,7 @@ impl ScanResults for NoScans {
         _: &Repository,
         _: Digest,
         _: ScanRequirement,
+        _: &Placement,
         _: Purpose,
     ) -> Result<ScanOutcome, String> {
         let why = "vulnerability scanning is disabled: set scan.enabled, or remove `vulnerabilities` from the policy";
@@ -81,17 +85,20 @@ impl ImageEvaluator {
     /// the advice for a requester that may be an operator.
     pub(super) async fn is_replacement(
         &self,
-        ReviewContext { user, namespace, active, is_pod, deadline, .. }: ReviewContext<'_>,
+        ReviewContext { user, namespace, active, object, deadline, .. }: ReviewContext<'_>,
         image: &ResolvedImage,
     ) -> Result<(), Option<String>> {
         if is_workload_controller(user) {
             return Ok(());
         }
         if !active.policy.vulnerability_controllers().iter().any(|name| name == user) {
-            return Err((is_pod && user.starts_with("system:serviceaccount:")).then(|| {
-                let user = truncate_for_log(user);
-                format!("if {user} is an operator that replaces its Pods, add it to vulnerabilityControllers")
-            }));
+            return Err((object.kind != ObjectKind::Template && user.starts_with("system:serviceaccount:"))
+                .then(|| {
+                    let user = truncate_for_log(user);
+                    format!(
+                        "if {user} is an operator that replaces its Pods, add it to vulnerabilityControllers"
+                    )
+                }));
         }
         // Its custom resources are not reviewed, so they could name any image.
         let has_run = async {
@@ -121,9 +128,9 @@ impl ImageEvaluator {
             for (at, name) in names.iter().enumerate() {
                 let section = if at == 0 { section } else { section.for_alias() };
                 let Some(needs) = section.scan_requirement(name) else { continue };
-                let outcome =
-                    look_up(true, deadline, self.sources.scan_outcome(Purpose::DryRun, image, Some(needs)))
-                        .await;
+                let anywhere = Placement::default();
+                let outcome = self.sources.scan_outcome(Purpose::DryRun, image, Some(needs), &anywhere);
+                let outcome = look_up(true, deadline, outcome).await;
                 let facts = ScanFacts {
                     outcome,
                     now: clock::now_seconds(),

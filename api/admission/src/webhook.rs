@@ -1,4 +1,4 @@
-//! The webhook endpoints that API servers call: `POST /validate-image` and `POST /mutate-image`.
+//! The webhook endpoints that API servers call: `POST /validate-image`, `/pin-image` and `/mutate-image`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,12 +28,13 @@ use crate::decisions::PendingReview;
 use crate::evaluator::ImageEvaluator;
 use crate::facts::FactSources;
 use crate::image_names::ImageNameResolver;
-use crate::images::{ToEvaluate, images_to_evaluate};
+use crate::images::{ObjectKind, ToEvaluate, images_to_evaluate};
 use crate::metrics::AdmissionMetrics;
 use crate::namespaces::Namespaces;
+use crate::pinning::Pinning;
 use crate::response::AdmissionResponse;
 use crate::review::{self, AdmissionRequest};
-use crate::reviewer::Reviewer;
+use crate::reviewer::{Mutation, Reviewer};
 use crate::scans::ScanResults;
 use crate::seen::SeenImages;
 use crate::signature::Verifier;
@@ -72,8 +73,10 @@ pub struct Admission {
     pub hostnames: Vec<String>,
     /// `prefixes`: the repository prefixes that map to upstream registries.
     pub prefixes: Prefixes,
-    /// `webhook.max_staleness`: how long the policy remains usable without a quorum.
-    pub max_staleness: Duration,
+    /// `webhook.max_staleness`: how long the policy remains usable without a quorum, if that is limited.
+    pub max_staleness: Option<Duration>,
+    /// What decides about a Pod that was not pinned.
+    pub pinning: Pinning,
     /// HTTP request metrics.
     pub requests: HttpMetrics,
     /// Admission decision metrics.
@@ -89,7 +92,7 @@ pub struct Admission {
 /// Builds the router for the webhook listener. Requires a Tokio runtime.
 pub fn router(admission: Admission) -> Router {
     let Admission { metadata, blobs, upstreams, migrations, namespaces, scans, .. } = admission;
-    let Admission { node, hostnames, prefixes, max_staleness, .. } = admission;
+    let Admission { node, hostnames, prefixes, max_staleness, pinning, .. } = admission;
     let signatures = Verifier::new(metadata.clone(), blobs.clone(), upstreams.clone(), migrations.clone())
         .with_metrics(admission.metrics.clone());
     let sources = FactSources {
@@ -104,7 +107,7 @@ pub fn router(admission: Admission) -> Router {
     let memory = |bytes| MemoryBudget::new("review", Problem::ReviewTooLarge, bytes, MEMORY_WAIT);
     let reviewer = Reviewer {
         policy: CurrentPolicy::new(metadata, max_staleness),
-        evaluator: ImageEvaluator { names: ImageNameResolver::new(&hostnames, &prefixes), sources },
+        evaluator: ImageEvaluator { names: ImageNameResolver::new(&hostnames, &prefixes), sources, pinning },
         metrics: admission.metrics,
         audit_log: admission.audit_log,
         seen: admission.seen,
@@ -118,9 +121,16 @@ pub fn router(admission: Admission) -> Router {
     let other_method =
         |request: Request| async move { Error::method_not_allowed("POST", request.method()).into_response() };
     let other_path = || async { Error::new(Problem::NoSuchPath, "path not found").into_response() };
+    let serve = |webhook| {
+        let handler = move |State(webhooks): State<Arc<Webhooks>>, request: Request| async move {
+            webhooks.serve(webhook, request).await
+        };
+        post(handler).fallback(other_method)
+    };
     let router = Router::new()
-        .route("/validate-image", post(validate_image).fallback(other_method))
-        .route("/mutate-image", post(mutate_image).fallback(other_method))
+        .route("/validate-image", serve(Webhook::Validate))
+        .route("/pin-image", serve(Webhook::Mutate(Mutation::Pin)))
+        .route("/mutate-image", serve(Webhook::Mutate(Mutation::Full)))
         .fallback(other_path)
         .with_state(webhooks);
     CommonMiddleware::new(&node, admission.requests, admission.adopt).wrap(router)
@@ -136,15 +146,7 @@ struct Webhooks {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Webhook {
     Validate,
-    Mutate,
-}
-
-async fn validate_image(State(webhooks): State<Arc<Webhooks>>, request: Request) -> Response {
-    webhooks.serve(Webhook::Validate, request).await
-}
-
-async fn mutate_image(State(webhooks): State<Arc<Webhooks>>, request: Request) -> Response {
-    webhooks.serve(Webhook::Mutate, request).await
+    Mutate(Mutation),
 }
 
 impl Webhooks {
@@ -153,7 +155,7 @@ impl Webhooks {
         let answer = self.handle(webhook, request).await;
         let label = match webhook {
             Webhook::Validate => "validate",
-            Webhook::Mutate => "mutate",
+            Webhook::Mutate(_) => "mutate",
         };
         self.reviewer.metrics.record_review(label, began.elapsed());
         let mut response = answer.unwrap_or_else(IntoResponse::into_response);
@@ -179,27 +181,28 @@ impl Webhooks {
         let uid = review.uid.as_str();
         let answer = match review.to_evaluate {
             Ok((ToEvaluate::Nothing, _)) => AdmissionResponse::default(),
-            // A template's images are rewritten when its Pods are created.
-            Ok((ToEvaluate::Images { is_pod: false, .. }, _)) if webhook == Webhook::Mutate => {
+            // A template's images are rewritten when its Pods are created, and a mirror Pod's are already running.
+            Ok((ToEvaluate::Images { object, .. }, _))
+                if webhook != Webhook::Validate && object.kind != ObjectKind::Pod =>
+            {
                 AdmissionResponse::default()
             }
-            Ok((ToEvaluate::Images { images, is_pod }, request)) => {
+            Ok((ToEvaluate::Images { images, object }, request)) => {
                 let review = PendingReview {
                     uid,
                     request: &request,
                     images: &images,
-                    is_pod,
+                    object: &object,
                     lookup_timeout: patience,
                 };
-                let answer = match webhook {
-                    Webhook::Validate => self.reviewer.validate(&review).await,
-                    Webhook::Mutate => self.reviewer.mutate(&review).await,
-                };
-                answer.map_err(|cause| Error::internal(&cause))?
+                match webhook {
+                    Webhook::Validate => self.reviewer.validate(&review).await?,
+                    Webhook::Mutate(mutation) => self.reviewer.mutate(&review, mutation).await?,
+                }
             }
             // The validating webhook receives the same review and reports it.
-            Err(_) if webhook == Webhook::Mutate => AdmissionResponse::default(),
-            Err(why) => self.reviewer.malformed(uid, review.namespace.as_deref(), &why, patience).await,
+            Err(_) if webhook != Webhook::Validate => AdmissionResponse::default(),
+            Err(why) => self.reviewer.malformed(uid, review.namespace.as_deref(), &why, patience).await?,
         };
         Ok(answer.into_http_response(&review.uid))
     }

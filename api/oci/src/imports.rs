@@ -165,6 +165,10 @@ impl Upstreams for WithImports {
         self.cache.is_offline(name)
     }
 
+    fn is_denylisted(&self, name: &UpstreamName) -> bool {
+        self.cache.is_denylisted(name)
+    }
+
     fn manifest<'a>(
         &'a self,
         name: &'a UpstreamName,

@@ -15,6 +15,7 @@ pub mod fuzzing;
 pub mod http;
 pub mod imports;
 pub mod migration;
+pub mod mutating_webhook;
 pub mod proxy;
 pub mod records;
 pub mod registry;

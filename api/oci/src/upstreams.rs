@@ -34,6 +34,11 @@ pub trait Upstreams: Send + Sync + 'static {
         false
     }
 
+    /// Returns whether a `deny` list of the `upstream` settings names the repository.
+    fn is_denylisted(&self, _name: &UpstreamName) -> bool {
+        false
+    }
+
     /// Returns a separate handle for clients that use this registry as a mirror, if they are treated differently.
     fn as_mirror(&self) -> Option<Arc<dyn Upstreams>> {
         None

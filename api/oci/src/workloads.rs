@@ -3,6 +3,7 @@
 //! Retention's list protects whatever a workload may need. This one says what runs: the leader stores it as the
 //! workloads name their images, and each node resolves those names when it reads the list.
 
+pub mod placement;
 mod record;
 mod resolve;
 
@@ -15,7 +16,7 @@ use trow_raft_state::{StateError, View};
 use trow_raft_types::{Digest, RecordClass, RecordKind, RecordName};
 
 use crate::records::{Record, UnknownFields};
-pub use record::{JOB, update};
+pub use record::{JOB, interrupt, update};
 pub use resolve::{ImagesInUse, NamedUse, UsedImage, repository_of};
 
 /// The complete list.
@@ -74,6 +75,8 @@ impl Record for StoredUse {
 struct Listed {
     /// Whether some uses were omitted because of the limit.
     is_truncated: bool,
+    /// Whether the leader has lost track of the workloads since it stored the list.
+    is_interrupted: bool,
 }
 
 impl Record for Listed {
@@ -121,6 +124,27 @@ impl Users {
 /// Fails if the metadata store cannot be read.
 pub fn are_recorded(view: &View) -> Result<bool, StateError> {
     Ok(Listed::get(view, "")?.is_some())
+}
+
+/// Returns whether the leader has reported that its stored list is not current.
+///
+/// # Errors
+/// Fails if the metadata store cannot be read.
+pub fn is_interrupted(view: &View) -> Result<bool, StateError> {
+    Ok(Listed::get(view, "")?.is_some_and(|listed| listed.value.is_interrupted))
+}
+
+/// Returns the uses by workloads that run or will run, each with those workloads. Blocks.
+///
+/// # Errors
+/// Fails if the metadata store cannot be read.
+pub fn running(view: &View) -> Result<Vec<(ImageUse, BTreeSet<String>)>, StateError> {
+    let mut uses = Vec::new();
+    StoredUse::scan(view, |key, stored| {
+        let users = Some(stored.value.users.running).filter(|users| !users.is_empty());
+        uses.extend(ImageUse::from_key(key).zip(users));
+    })?;
+    Ok(uses)
 }
 
 /// Returns the digests with which containers have started in a namespace, if their Pods exist or did so within the

@@ -77,9 +77,12 @@ pub struct Policy {
     controllers: Vec<String>,
     /// Whether any section has a `vulnerabilities` condition.
     needs_scans: bool,
+    /// Whether any rule requires a signature or an attestation.
+    needs_signatures: bool,
     /// Every value of `minimumReleaseAge`.
     release_ages: BTreeSet<Duration>,
     warnings: Vec<String>,
+    errors_if_new: Vec<Invalid>,
 }
 
 /// Converts the `image_validation` block used before Trow 1.0 into a policy. Returns `None` if the text has no
@@ -142,6 +145,8 @@ impl Policy {
             document.controllers.is_some() || document.exceptions.iter().any(Exception::has_package);
         let level = if has_new_scan_fields { WORKLOADS_LEVEL } else { level };
         let needs_scans = document.vulnerabilities().any(Option::is_some);
+        let needs_signatures =
+            has_attestations || document.allow_rules().any(|rule| !rule.requirements.signed_by.is_empty());
         let overrides = document.overrides.iter().enumerate();
         let overrides: Vec<_> = overrides.map(|(at, over)| top.with(&over.settings, Some(at))).collect();
         let mut warnings = lint::warnings(&document);
@@ -157,9 +162,19 @@ impl Policy {
             exceptions: document.exceptions,
             controllers: document.controllers.unwrap_or_default(),
             needs_scans,
+            needs_signatures,
             release_ages,
             warnings,
+            errors_if_new: document.errors_if_new,
         }
+    }
+
+    /// Checks a policy that is being submitted. A stored, restored or replicated policy stays valid without this.
+    ///
+    /// # Errors
+    /// Returns the values that cannot be what their author meant.
+    pub fn check_new(&self) -> Result<(), Vec<Invalid>> {
+        if self.errors_if_new.is_empty() { Ok(()) } else { Err(self.errors_if_new.clone()) }
     }
 
     /// Returns warnings about rules that never match or have no effect, and about unused keys.
@@ -194,6 +209,12 @@ impl Policy {
     pub fn is_enforcing(&self) -> bool {
         self.is_set
             && std::iter::once(&self.top).chain(&self.overrides).any(|policy| policy.mode == Mode::Enforce)
+    }
+
+    /// Returns whether the policy may enforce a check of an image's content, which pins its digest.
+    pub fn pins_digests(&self) -> bool {
+        self.is_enforcing()
+            && (self.needs_signatures || self.needs_scans || !self.longest_release_age().is_zero())
     }
 
     /// Returns whether any override selects namespaces by label.

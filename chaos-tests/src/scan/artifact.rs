@@ -27,6 +27,24 @@ with zipfile.ZipFile(jar, 'w') as files:
                    'version=2.14.1\ngroupId=org.apache.logging.log4j\nartifactId=log4j-core\n')
 sys.stdout.buffer.write(jar.getvalue())";
 
+/// Prints an RPM database with OpenSSL 3.0.0, under the package name and from the vendor in its arguments.
+const RPM_DATABASE: &str = r"
+import sqlite3, struct, sys
+name, vendor = sys.argv[1:]
+tags = {1000: name, 1001: '3.0.0', 1002: '1', 1011: vendor, 1022: 'x86_64', 1044: 'openssl-3.0.0-1.src.rpm'}
+entries, data = struct.pack('>4i', 1003, 4, 0, 1), struct.pack('>i', 0)
+for tag, value in tags.items():
+    entries += struct.pack('>4i', tag, 6, len(data), 1)
+    data += value.encode() + bytes(1)
+count = len(tags) + 2
+region = struct.pack('>6i', count, len(data) + 16, 63, 7, len(data), 16)
+header = region + entries + data + struct.pack('>4i', 63, 7, -16 * count, 16)
+database = sqlite3.connect(':memory:')
+database.execute('create table Packages(hnum integer primary key, blob blob)')
+database.execute('insert into Packages(blob) values (?)', (header,))
+database.commit()
+sys.stdout.buffer.write(database.serialize())";
+
 /// A manifest with its config and one layer.
 pub struct Artifact {
     blobs: [Bytes; 2],
@@ -61,6 +79,23 @@ impl Artifact {
             &[&[(release.0, release.1.as_bytes()), ("var/lib/dpkg/status", status.as_bytes())], more]
                 .concat(),
         )
+    }
+
+    /// Returns a new image with these files, and OpenSSL 3.0.0 as the RPM `package` from `vendor`. Needs `python3`.
+    pub fn with_rpm(package: &str, vendor: &str, files: &[(&str, &str)]) -> Result<Artifact> {
+        let database = python(RPM_DATABASE, &[package, vendor].map(Path::new))?;
+        let files = files.iter().map(|(path, text)| (*path, text.as_bytes()));
+        Artifact::image(&Vec::from_iter(files.chain([("var/lib/rpm/rpmdb.sqlite", &database[..])])))
+    }
+
+    /// Returns a new image of this major release of Red Hat's Universal Base Image, with OpenSSL. Needs `python3`.
+    pub fn ubi(release: u32) -> Result<Artifact> {
+        let name = format!("Red Hat Enterprise Linux release {release}.0\n");
+        let repositories =
+            json!({ "content_sets": [format!("rhel-{release}-for-x86_64-baseos-rpms")] }).to_string();
+        let files =
+            [("etc/redhat-release", &*name), ("root/buildinfo/content_manifests/ubi.json", &*repositories)];
+        Artifact::with_rpm("openssl-libs", "Red Hat, Inc.", &files)
     }
 
     /// Returns a new Debian image with OpenSSL and log4j-core 2.14.1. Needs `python3`.

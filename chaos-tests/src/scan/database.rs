@@ -53,6 +53,14 @@ pub const OPENSSL: Advisory = Advisory {
     versions: r#"{"FixedVersion": "3.0.99-1"}"#,
 };
 
+/// The invented CVE that the description of every advisory mentions.
+pub const MENTIONED_CVE: &str = "CVE-2099-7777";
+
+/// The products of Red Hat's repositories. As in the published database, only those of release 9 have advisories.
+const RED_HAT_PRODUCTS: &str = "Red Hat CPE\trepository\trhel-9-for-x86_64-baseos-rpms\t[9]
+Red Hat CPE\trepository\trhel-10-for-x86_64-baseos-rpms\t[10]
+";
+
 impl Scanner {
     /// Returns a vulnerability database for this scanner, dated now.
     pub fn database(&self, advisories: &[Advisory]) -> Result<Artifact> {
@@ -63,13 +71,13 @@ impl Scanner {
             let report = json!({ "SchemaVersion": 2, "Results": [{ "Packages": [{ "Name": "a" }], "Vulnerabilities": findings }] });
             return pack(media_type, 2, ("trivy.db", report.to_string().as_bytes()));
         };
-        let details = json!({ "Severity": "CRITICAL", "VendorSeverity": { "nvd": 4 }, "PublishedDate": "2021-12-10T10:15:00Z" });
+        let details = json!({ "Severity": "CRITICAL", "VendorSeverity": { "nvd": 4 }, "PublishedDate": "2021-12-10T10:15:00Z", "Description": MENTIONED_CVE });
         let lines = advisories.iter().map(|Advisory { id, source, package, versions }| {
             format!("{source}\t{package}\t{id}\t{versions}\nvulnerability\t{id}\t{details}\n")
         });
         let dir = tempfile::tempdir()?;
         let (entries, file) = (dir.path().join("entries"), dir.path().join("trivy.db"));
-        std::fs::write(&entries, lines.collect::<String>())?;
+        std::fs::write(&entries, lines.collect::<String>() + RED_HAT_PRODUCTS)?;
         ensure!(
             Command::new(tool).arg(&file).stdin(File::open(entries)?).status()?.success(),
             "{tool:?} failed"

@@ -72,7 +72,51 @@ pub fn all() -> Result<Vec<Kind>> {
         "site-packages/Web_Kit-1.0.0.dist-info/METADATA",
         "Metadata-Version: 2.1\nName: Web_Kit\nVersion: 1.0.0\n",
     );
+    let rpm = |name, id, (source, package, vendor), release: (&str, &str)| {
+        let versions =
+            r#"{"FixedVersion": "3.0.7-1", "Entries": [{"FixedVersion": "3.0.7-1", "Arches": ["x86_64"]}]}"#;
+        let image = Artifact::with_rpm(package, vendor, &[release])?;
+        anyhow::Ok(Kind { image, ..kind(name, id, (source, package, versions), &[])? })
+    };
+    let red_hat =
+        r#"{"Entries": [{"Affected": [9], "FixedVersion": "0:3.0.7-1", "Cves": [{"Severity": 4}]}]}"#;
+    let ubi = |name, release| {
+        let kind = kind(name, "CVE-2099-1015", ("Red Hat", "openssl-libs", red_hat), &[])?;
+        anyhow::Ok(Kind { image: Artifact::ubi(release)?, is_affected: release == 9, ..kind })
+    };
     Ok(vec![
+        ubi("ubi9", 9)?,
+        ubi("ubi10", 10)?,
+        rpm(
+            "alma",
+            "CVE-2099-1016",
+            ("alma 9", "openssl-libs", "AlmaLinux"),
+            ("etc/almalinux-release", "AlmaLinux release 9.4\n"),
+        )?,
+        rpm(
+            "rocky",
+            "CVE-2099-1017",
+            ("rocky 9", "openssl-libs", "Rocky"),
+            ("etc/rocky-release", "Rocky Linux release 9.4\n"),
+        )?,
+        rpm(
+            "oracle",
+            "CVE-2099-1018",
+            ("Oracle Linux 9", "openssl-libs", "Oracle America"),
+            ("etc/oracle-release", "Oracle Linux Server release 9.4\n"),
+        )?,
+        rpm(
+            "amazon",
+            "CVE-2099-1019",
+            ("amazon linux 2023", "openssl-libs", "Amazon Linux"),
+            ("etc/system-release", "Amazon Linux release 2023 (Amazon Linux)\n"),
+        )?,
+        rpm(
+            "suse",
+            "SUSE-SU-2099:1020-1",
+            ("SUSE Linux Enterprise 15.7", "libopenssl3", "SUSE LLC <https://www.suse.com/>"),
+            ("etc/os-release", "ID=sles\nVERSION_ID=15.7\n"),
+        )?,
         kind("debian", "CVE-2099-1001", deb("debian 12"), &[DEBIAN, DEB])?,
         kind("ubuntu", "CVE-2099-1002", deb("ubuntu 20.04"), &[ubuntu, DEB])?,
         kind("ubuntu-esm", "CVE-2099-1003", deb("ubuntu 20.04-ESM"), &[ubuntu, esm, DEB])?,

@@ -16,6 +16,7 @@ mod migration;
 mod mirror;
 mod newcomer;
 mod outage;
+mod pinning;
 mod pods;
 mod policy;
 mod private;

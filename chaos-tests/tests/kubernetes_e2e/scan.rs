@@ -38,7 +38,7 @@ pub async fn load_trivy(kubernetes: &Kubernetes, trivy: &std::path::Path) -> Res
         std::fs::create_dir_all(root.join(to).parent().context("a directory")?)?;
         std::fs::copy(from, root.join(to))?;
     }
-    kubernetes.load_files(&root, "ghcr.io/aquasecurity/trivy:0.70.0").await
+    kubernetes.load_files(&root, "ghcr.io/aquasecurity/trivy:0.76.1").await
 }
 
 /// Installs the chart. Its Pods have no route out of the test's cluster.
@@ -133,7 +133,7 @@ async fn worker_and_policy(kubernetes: Kubernetes) -> Result<()> {
     })
     .await?;
     trow.expect_output("exec trow-0 -- trow who-uses shop/web:1", "now, idle").await?;
-    let worker = "exec trow-0 -- trow who-uses ghcr.io/aquasecurity/trivy:0.70.0";
+    let worker = "exec trow-0 -- trow who-uses ghcr.io/aquasecurity/trivy:0.76.1";
     trow.expect_output(worker, "Pod trow/trow-scan-").await?;
     trow.expect_output("exec trow-0 -- trow vulns CVE-2099-7 --running", "(not in this registry), used by")
         .await?;

@@ -17,7 +17,7 @@ app.kubernetes.io/component: scan
 
 {{/* Defaults that `helm upgrade --reuse-values` omits if the release predates scanning. They must match values.yaml. */}}
 {{- define "trow.scanDefaults" -}}
-image: { repository: ghcr.io/aquasecurity/trivy, tag: "0.70.0", pullPolicy: IfNotPresent }
+image: { repository: ghcr.io/aquasecurity/trivy, tag: "0.76.1", pullPolicy: IfNotPresent }
 resources: { requests: { cpu: 1, memory: 2Gi }, limits: { memory: 2Gi } }
 tempSize: 30Gi
 {{- end }}

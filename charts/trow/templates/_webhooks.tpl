@@ -37,18 +37,15 @@ validating:
         operations: [CREATE, UPDATE]
         resources: [jobs, cronjobs]
         scope: Namespaced
-{{- if .Values.webhook.mutate }}
 mutating:
+  # /pin-image only pins the images whose content the policy checks. /mutate-image also applies its `mutate` section.
   - name: rewrite.trow.io
-    {{- include "trow.webhook" (dict "root" . "path" "/mutate-image") | nindent 4 }}
+    {{- include "trow.webhook" (dict "root" . "path" (ternary "/mutate-image" "/pin-image" (not (not .Values.webhook.mutate)))) | nindent 4 }}
     sideEffects: None
     # The validating webhook checks the result.
     failurePolicy: Ignore
     reinvocationPolicy: IfNeeded
     {{- include "trow.podRules" . | nindent 4 }}
-{{- else }}
-mutating: []
-{{- end }}
 {{- end }}
 
 {{- define "trow.webhook" -}}

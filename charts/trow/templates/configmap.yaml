@@ -26,6 +26,6 @@ data:
           cacheType: Token
           requireServiceAccount: true
   {{- end }}
-  # Always present: during an upgrade that disables the webhook, old Pods need this file to restart.
+  # Always present: during an upgrade that disables the webhook, old Pods need this file to restart and to unregister.
   webhooks.yaml: |
-    {{- include "trow.webhooks" . | nindent 4 }}
+    {{- ternary (include "trow.webhooks" .) "validating: []" (not (not .Values.webhook.enabled)) | nindent 4 }}

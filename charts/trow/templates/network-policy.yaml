@@ -15,9 +15,8 @@ spec:
     - ports:
         - port: clients
         - port: metrics
-        {{- if .Values.webhook.enabled }}
+        # Also while the webhook is being disabled, because the old Pods serve it until it is unregistered.
         - port: webhook
-        {{- end }}
     - from:
         - podSelector:
             matchLabels:

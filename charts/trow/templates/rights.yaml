@@ -35,11 +35,11 @@ rules:
     resources: [poddisruptionbudgets]
     resourceNames: [{{ $name }}]
     verbs: [get, patch]
-  # Tells a Pod that is cut off from its peers that they have a quorum.
+  # Tells a Pod that is cut off from its peers that they have a quorum. OpenShift requires `delete` to set its owner.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [{{ $name }}-quorum]
-    verbs: [get, patch]
+    verbs: [get, patch, delete]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]

@@ -5,12 +5,10 @@ kind: ValidatingWebhookConfiguration
 metadata:
   name: {{ include "trow.wideName" . }}
   {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
-{{- if .Values.webhook.mutate }}
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:
   name: {{ include "trow.wideName" . }}
   {{- include "trow.metadata" (dict "root" .) | nindent 2 }}
-{{- end }}
 {{- end }}

@@ -54,6 +54,7 @@ impl ImagePolicy {
     /// Rejects a policy that cannot be set, and returns the warnings of any other.
     pub(crate) async fn check(&self, document: &str) -> Result<Vec<String>, AdminError> {
         let policy = Policy::parse(document).map_err(AdminError::Policy)?;
+        policy.check_new().map_err(AdminError::Policy)?;
         check_settable(&self.stats.metadata, &self.explainer, document, &policy)?;
         self.preview(&policy).await
     }
@@ -135,6 +136,7 @@ async fn set(r: Request<SetImagePolicy, ImagePolicy>) -> Result<Committed<SetPol
         None => (text, false),
     };
     let policy = Policy::parse(&document).map_err(AdminError::Policy)?;
+    policy.check_new().map_err(AdminError::Policy)?;
     check_settable(metadata, explainer, &document, &policy)?;
     let drift = manual.record(&r, base, &document).await?;
     let (applied, mut warnings) =

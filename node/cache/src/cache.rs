@@ -376,6 +376,10 @@ impl Upstreams for Cache {
         self.registries.rules(name).offline
     }
 
+    fn is_denylisted(&self, name: &UpstreamName) -> bool {
+        self.registries.is_denylisted(name)
+    }
+
     fn as_mirror(&self) -> Option<Arc<dyn Upstreams>> {
         Some(Arc::new(Cache { client: Some(Client::Mirror), ..self.clone() }))
     }

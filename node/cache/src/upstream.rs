@@ -190,6 +190,11 @@ impl Registries {
         self.active.load().rules(name)
     }
 
+    /// Returns whether a `deny` list names the repository.
+    pub(crate) fn is_denylisted(&self, name: &UpstreamName) -> bool {
+        self.active.load().settings.is_denylisted(name)
+    }
+
     /// Returns whether the repository has, had or may have had credentials.
     pub(crate) fn uses_credentials(&self, name: &UpstreamName) -> bool {
         self.active.load().uses_credentials(name)

@@ -27,6 +27,9 @@ pub enum Failure {
     /// A revocation is in force, but these members have not confirmed it: 5.
     #[error("the change is in force, but not confirmed by {}", .0.join(", "))]
     Unconfirmed(Vec<String>),
+    /// A check found nothing, but part of what it should cover is unknown or outdated: 6.
+    #[error("inconclusive: {0}")]
+    Inconclusive(String),
     /// The reader closed the output, as `head` does: 0, with no message.
     #[error("the output was closed")]
     OutputClosed,
@@ -37,6 +40,17 @@ impl Failure {
     pub(crate) fn if_stale(stale: bool, printed: Result<(), Failure>) -> Result<(), Failure> {
         let why = "no quorum: this is the last known state; see `trow cluster status`";
         if stale { Err(Failure::Unavailable(why.to_owned()).after(printed)) } else { printed }
+    }
+
+    /// Returns the outcome of printing a result, or a failure if there is a reason to doubt it.
+    pub(crate) fn if_inconclusive(
+        doubt: Option<String>,
+        printed: Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        match (doubt, printed) {
+            (Some(why), printed) => Err(Failure::Inconclusive(why).after(printed)),
+            (None, printed) => printed,
+        }
     }
 
     /// Returns the outcome of printing a revocation, or a failure if any members have not confirmed it.

@@ -129,11 +129,16 @@ pub enum Command {
     #[command(subcommand)]
     Quota(quota::Quota),
     /// List the Kubernetes workloads that use an image
+    #[command(after_help = "Exit code 6 means that the list of workloads is outdated.")]
     WhoUses(retention::WhoUses),
     /// Scan images for vulnerabilities, print their SBOMs, or run the scan worker
     #[command(subcommand)]
     Scan(scan::Scan),
     /// List the images and workloads that have a vulnerability or a package
+    #[command(
+        after_help = "Exit code 6 means that the search is inconclusive: with --running the list of workloads is outdated, or \
+                      nothing matches and some images were not searched in full or with a recent database."
+    )]
     Vulns(vulns::Vulns),
     /// Export images and their signatures to an OCI image layout
     Export(export::Export),

@@ -111,7 +111,7 @@ quorum. A script that expects a denial should check for exactly 1.")]
 /// The help text of the read-only commands.
 const WITHOUT_QUORUM: &str = "\
 Without a quorum, the result is based on the last known policy. It is marked as stale, and the exit code is 3. The \
-webhook uses that policy for webhook.max_staleness (5 minutes by default) and then denies images where it is enforced.";
+webhook also uses that policy, unless it is older than webhook.max_staleness.";
 
 /// The namespace that a decision is for.
 #[derive(Debug, Args)]
@@ -207,6 +207,7 @@ fn test(
         Some(path) => {
             let invalid = |problems: Vec<Invalid>| errors::invalid(path, &problems, common.output);
             let policy = Rules::parse(&file::PolicyFile::read(path)?.numbered()).map_err(invalid)?;
+            policy.check_new().map_err(invalid)?;
             let expired = policy.check_exceptions(trow_raft_types::clock::now_seconds()).map_err(invalid)?;
             policy.warnings().iter().chain(&expired).for_each(|warning| note(&format!("warning: {warning}")));
             let labels = namespace.labels();

@@ -150,7 +150,7 @@ fn format_plan(plan: &RetentionPlan) -> String {
 impl WhoUses {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let found = self.common.call(ListImageUsers { image: self.image.clone() })?;
-        self.common.print(&found, |found| {
+        let printed = self.common.print(&found, |found| {
             let mut table = Table::new(["WORKLOAD", "DIGEST", "SEEN"]).times(&["SEEN"]).digests(&["DIGEST"]);
             for one in &found.users {
                 let seen = match one.gone_ms {
@@ -166,6 +166,8 @@ impl WhoUses {
                 (running, true) => describe_tracking(running).to_owned(),
                 (running, false) => format!("{}\n\n{table}", describe_tracking(running)),
             }
-        })
+        });
+        let doubt = "the list of workloads is outdated: see `trow cluster status`";
+        Failure::if_inconclusive((found.running == InUseTracking::Stale).then(|| doubt.to_owned()), printed)
     }
 }

@@ -27,7 +27,8 @@ pub enum Scan {
     /// Scan an image unless its result is current, and list its vulnerabilities
     #[command(
         after_help = "Exit codes: 0 no finding reaches --severity; 1 a finding does, --policy denies the image, or \
-                            there is no current result; 2 invalid arguments; 3 server unreachable or no quorum."
+                            there is no current result; 2 invalid arguments; 3 server unreachable or no quorum; 6 no finding \
+                            counts for --severity or --policy, but the scan is incomplete or its database is outdated."
     )]
     Image(image::ScanImage),
     /// Print the SBOM of a scanned image as CycloneDX JSON

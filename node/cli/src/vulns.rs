@@ -87,7 +87,10 @@ impl Vulns {
             lines.extend(found.coverage.sentences(running).iter().map(|it| escape(it).into_owned()));
             lines.join("\n")
         });
-        Failure::if_stale(found.coverage.stale, printed)
+        Failure::if_inconclusive(
+            found.coverage.why_inconclusive(running),
+            Failure::if_stale(found.coverage.stale, printed),
+        )
     }
 }
 

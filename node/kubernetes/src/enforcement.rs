@@ -8,6 +8,8 @@ use trow_raft_state::View;
 pub(crate) struct PolicyTraits {
     /// Whether any part of the policy denies Pods. Otherwise it only warns or audits.
     pub(crate) denies: bool,
+    /// Whether the policy needs the mutating webhook to pin digests.
+    pub(crate) pins: bool,
     /// Whether the policy depends on namespace labels.
     pub(crate) uses_labels: bool,
 }
@@ -28,9 +30,13 @@ impl PolicyTraitsCache {
         }
         let Some(row) = view.policy().map_err(|error| error.to_string())? else { return Ok(None) };
         let read = move || match Policy::parse(&String::from_utf8_lossy(&row.document)) {
-            Ok(policy) => PolicyTraits { denies: policy.is_enforcing(), uses_labels: policy.uses_labels() },
+            Ok(policy) => PolicyTraits {
+                denies: policy.is_enforcing(),
+                pins: policy.pins_digests(),
+                uses_labels: policy.uses_labels(),
+            },
             // A policy that this version cannot parse denies everything.
-            Err(_) => PolicyTraits { denies: true, uses_labels: false },
+            Err(_) => PolicyTraits { denies: true, pins: true, uses_labels: false },
         };
         let found = tokio::task::spawn_blocking(read).await.map_err(|error| error.to_string())?;
         self.0 = Some((revision, found));

@@ -169,7 +169,10 @@ impl PolicyController {
             let text = object::to_yaml(&spec)?;
             let same =
                 current.filter(|row| object::matches_spec(&row.document, &spec)).map(|row| row.revision);
-            Ok::<_, String>((Policy::parse(&text), text, same))
+            let check = |policy: Policy| {
+                if same.is_some() { Ok(policy) } else { policy.check_new().map(|()| policy) }
+            };
+            Ok::<_, String>((Policy::parse(&text).and_then(check), text, same))
         });
         let (policy, text, same) = read.await.map_err(|error| error.to_string())??;
         let policy = match policy {

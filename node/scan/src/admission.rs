@@ -11,6 +11,7 @@ use trow_api_admin::types::platform::Platform;
 use trow_api_admission::ScanResults;
 use trow_api_admission::signature::Purpose;
 use trow_api_oci::workloads;
+use trow_api_oci::workloads::placement::Placement;
 use trow_api_policy::image_policy::{ScanOutcome, ScanRequirement};
 use trow_api_policy::retention::running;
 use trow_api_policy::vulnerability::Report;
@@ -22,6 +23,7 @@ use trow_raft_types::{Digest, Reference, RepoName, clock};
 use crate::image::{self, Part, summarize};
 use crate::names::pull_name;
 use crate::queue::{Requester, to_request};
+use crate::records::ScanResult;
 use crate::results::NOT_AN_IMAGE;
 use crate::{ScanError, Scans};
 
@@ -67,9 +69,49 @@ fn for_review(json: &[u8]) -> serde_json::Result<Arc<Report>> {
     let mut findings = serde_json::from_slice::<Report>(json)?.findings;
     for it in &mut findings {
         [it.title, it.package.source, it.package.path, it.package.purl] = Default::default();
+        it.cves = Vec::new();
     }
     findings.shrink_to_fit();
     Ok(Arc::new(Report { findings, ..Report::default() }))
+}
+
+/// The manifests of an image that matter for a Pod.
+struct Selection {
+    /// Those that need a recent result.
+    parts: Vec<Part>,
+    /// The results of the other platforms on which the Pod can run. Their findings count at any age.
+    further: Vec<ScanResult>,
+    /// The images to scan in order to get the results of `parts`.
+    to_scan: Vec<Digest>,
+}
+
+/// The platforms of `scan.platforms` count for every Pod, because a template's placement can change without a review.
+fn select(
+    view: &View,
+    repo: &RepoName,
+    image: Digest,
+    wanted: &[Platform],
+    placement: &Placement,
+) -> Result<Selection, StateError> {
+    let mut parts = image::parts(view, repo, image, wanted)?;
+    let may_run = |platform: &Platform| {
+        let (os, architecture) = platform.os_and_architecture();
+        platform.is_linux() && placement.allows(os, architecture)
+    };
+    let mut others = Vec::new();
+    for (digest, platform) in image::other_platforms(view, repo, image, &parts)? {
+        let is_present = view.manifest(repo, &digest)?.is_some();
+        if !parts.is_empty() && may_run(&platform) && (is_present || repo.is_cached()) {
+            others.push(Part { platform: Some(platform), ..Part::new(repo, digest, is_present) });
+        }
+    }
+    if parts.iter().any(|part| part.platform.as_ref().is_none_or(may_run)) {
+        return Ok(Selection { parts, further: image::results(view, &others)?, to_scan: vec![image] });
+    }
+    // The Pod can run only on other platforms, so the usual results say nothing about its image.
+    let to_scan = std::iter::once(image).chain(others.iter().map(|part| part.digest)).collect();
+    parts.extend(others);
+    Ok(Selection { parts, further: Vec::new(), to_scan })
 }
 
 impl Scans {
@@ -78,6 +120,7 @@ impl Scans {
         repository: &Repository,
         digest: Digest,
         needs: ScanRequirement,
+        placement: &Placement,
         purpose: Purpose,
     ) -> Result<ScanOutcome, ScanError> {
         let Some((repo, digest)) = self.locate(repository, &Reference::Digest(digest)).await? else {
@@ -85,11 +128,11 @@ impl Scans {
                 "the image cannot be scanned until it is in this registry".to_owned(),
             ));
         };
-        let (parts, results) = {
+        let (Selection { parts, further, to_scan }, results) = {
             let view = self.parts.metadata.local();
-            let parts = image::parts(&view, &repo, digest, &self.parts.settings.platforms)?;
-            let results = image::results(&view, &parts)?;
-            (parts, results)
+            let selection = select(&view, &repo, digest, &self.parts.settings.platforms, placement)?;
+            let results = image::results(&view, &selection.parts)?;
+            (selection, results)
         };
         let summary = summarize(&results);
         let age = clock::now().saturating_sub(summary.database.unwrap_or_default());
@@ -105,12 +148,14 @@ impl Scans {
             self.request_later(&repo, digest, parts)?;
         }
         if let Some(problem) = problem {
-            let why = format!("{problem}: run `trow scan image {}@{digest}`", pull_name(&repo));
+            let commands =
+                to_scan.iter().map(|digest| format!("`trow scan image {}@{digest}`", pull_name(&repo)));
+            let why = format!("{problem}: run {}", Vec::from_iter(commands).join(" and "));
             return Ok(ScanOutcome::NotScanned(why));
         }
 
         let mut reports = Vec::new();
-        for scan in results.iter().filter_map(|result| result.scan.as_ref()) {
+        for scan in results.iter().chain(&further).filter_map(|result| result.scan.as_ref()) {
             if if needs.fixable { scan.fixable } else { scan.counts }.reaches(needs.severity) {
                 let read = self.read_report(&scan.report, &self.review_reader, for_review);
                 reports.push(self.reviews.0.get_or_insert_async(&scan.report, read).await?);
@@ -194,11 +239,12 @@ impl ScanResults for Scans {
         repository: &Repository,
         digest: Digest,
         needs: ScanRequirement,
+        placement: &Placement,
         purpose: Purpose,
     ) -> Result<ScanOutcome, String> {
         if let Err(disabled) = self.check_enabled() {
             return Ok(ScanOutcome::NotScanned(disabled.to_string()));
         }
-        self.outcome(repository, digest, needs, purpose).await.map_err(|error| error.to_string())
+        self.outcome(repository, digest, needs, placement, purpose).await.map_err(|error| error.to_string())
     }
 }

@@ -3,6 +3,7 @@
 //! Trivy needs neither a network nor credentials, because the caller downloads images and databases.
 
 mod analysis;
+mod coverage;
 mod database;
 mod directory;
 mod report;

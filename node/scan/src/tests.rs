@@ -2,6 +2,7 @@
 //!
 //! The tests run on one thread. On a second one, the node could take the end of the runtime for a failure of consensus.
 
+mod admission;
 mod images;
 mod queue;
 mod results;

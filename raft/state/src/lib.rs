@@ -64,8 +64,8 @@ pub use indexes::IndexTags;
 pub use level_rise::LevelRise;
 pub use policy_kind::PolicyKind;
 pub use row::{
-    BlobRow, ChangeInfo, DeletedManifest, FormerTag, LinkRow, ManifestRow, Moment, PolicyRow, RecordRow,
-    RecordSummary, RevisionRow, RobotRow, SealedRow, TagMove, TagRow,
+    BlobRow, ChangeInfo, DeletedManifest, DeletionBatches, FormerTag, LinkRow, ManifestRow, Moment,
+    PolicyRow, RecordRow, RecordSummary, RevisionRow, RobotRow, SealedRow, TagMove, TagRow,
 };
 pub use store::State;
 pub use token_seed::StoredSeed;

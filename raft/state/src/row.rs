@@ -25,7 +25,7 @@ pub use record::{RecordRow, RecordSummary};
 pub use retention::Moment;
 pub use revision::RevisionRow;
 pub use robot::RobotRow;
-pub use undo::{ChangeInfo, DeletedManifest, FormerTag};
+pub use undo::{ChangeInfo, DeletedManifest, DeletionBatches, FormerTag};
 
 /// A durable blob.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -155,7 +155,7 @@ fn of_record(name: RecordName) -> Option<Unsalvaged> {
         | R::LoginsEnded
         // A cluster derives these again.
         | R::CacheInUse | R::CacheMovedTag | R::ReleaseFormat | R::ReleaseWorkloads | R::ScanPulled | R::WorkloadImage
-        | R::WorkloadList | R::MirrorSecret
+        | R::WorkloadList | R::MirrorSecret | R::MutatingWebhook
         // These only describe the old cluster's status.
         | R::ApplyLease | R::DeclarationStatus | R::ReplacedPolicies | R::ScanWorker | R::Secondary | R::SsoStatus => return None,
     })

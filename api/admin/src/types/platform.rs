@@ -45,6 +45,11 @@ impl Platform {
         Platform { os, variant: self.variant.filter(|variant| !is_default(variant)), architecture }
     }
 
+    /// Returns the operating system and the architecture.
+    pub fn os_and_architecture(&self) -> (&str, &str) {
+        (&self.os, &self.architecture)
+    }
+
     /// Returns whether the operating system is Linux.
     pub fn is_linux(&self) -> bool {
         self.os == "linux"

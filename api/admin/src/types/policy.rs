@@ -125,7 +125,7 @@ pub struct ExplainResponse {
     /// Whether the policy may be outdated because no quorum confirmed it.
     #[serde(default)]
     pub stale: bool,
-    /// Whether the policy adds digests to a Pod's images before evaluation. This request evaluates them as given.
+    /// Whether the policy may add digests to a Pod's images before evaluation. This request evaluates them as given.
     #[serde(default)]
     pub adds_digests: bool,
     /// Warnings about the draft policy in the request's `document`.

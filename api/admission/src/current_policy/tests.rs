@@ -46,7 +46,7 @@ impl World {
         tokio::time::timeout(BOUND, metadata.bootstrap(1, vec![member])).await.unwrap();
         let current = CurrentPolicy {
             after_pause_wait: BOUND,
-            ..CurrentPolicy::with_pause_detector(clock.detector(), metadata, HOUR)
+            ..CurrentPolicy::with_pause_detector(clock.detector(), metadata, Some(HOUR))
         };
         let world = World { dir, clock, current };
         world.set(OLD).await;
@@ -101,24 +101,25 @@ async fn how_old_a_policy_may_be_is_measured_from_the_question_and_again_after_t
         world.current.pauses.now();
     }
     let snapshot = world.current.snapshot(later()).await.unwrap();
-    let age = snapshot.active.stale.expect("nobody confirmed it");
+    let age = snapshot.active.stale.and_then(|Staleness(age)| age).expect("nobody confirmed it");
     assert!(age > HOUR - Duration::from_secs(30) && age < HOUR, "{age:?}");
     assert!(world.current.is_still_current(&snapshot).unwrap());
-    while world.current.staleness().is_ok() {
+    while world.current.expiry(world.current.staleness()).is_none() {
         world.clock.pass(PAUSE_THRESHOLD / 2);
         world.current.pauses.now();
     }
-    let Err(PolicyError::Unavailable(why)) = world.current.is_still_current(&snapshot) else {
-        panic!("it is too old by now")
-    };
+    assert!(!world.current.is_still_current(&snapshot).unwrap(), "it is too old by now");
+    let why = world.current.snapshot(later()).await.unwrap().expired.unwrap();
     assert!(why.contains("3600 s, longer than webhook.max_staleness"), "{why}");
 
     // As when the machine slept: the real age counts.
     *world.current.confirmed.get_mut() = Some(world.current.pauses.now());
     world.current.after_pause_wait = Duration::ZERO;
-    assert!(world.current.snapshot(later()).await.is_ok());
+    assert_eq!(world.current.snapshot(later()).await.unwrap().expired, None);
     world.clock.pass(HOUR);
-    assert!(matches!(world.current.snapshot(later()).await, Err(PolicyError::Unavailable(_))));
+    assert!(world.current.snapshot(later()).await.unwrap().expired.is_some());
+    world.current.max_staleness = None;
+    assert_eq!(world.current.snapshot(later()).await.unwrap().expired, None, "by default there is no limit");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -131,7 +132,7 @@ async fn after_a_pause_it_is_waited_for_a_quorum_and_without_one_only_for_a_whil
     let metadata = Metadata::open(Settings::single_node(NodeId(1), dir.path())).await.unwrap();
     let mut current = CurrentPolicy {
         after_pause_wait: BOUND,
-        ..CurrentPolicy::with_pause_detector(clock.detector(), metadata, HOUR)
+        ..CurrentPolicy::with_pause_detector(clock.detector(), metadata, Some(HOUR))
     };
     *current.confirmed.get_mut() = Some(current.pauses.now());
     clock.pass(2 * PAUSE_THRESHOLD);

@@ -44,8 +44,7 @@ impl FactSources {
             let kept = age.is_kept.then(|| format!("namespace {} has already run it", tenant.namespace));
             age.is_approved.then(|| "approved or imported".to_owned()).or(kept)
         });
-        let needs_signatures =
-            needs.iter().any(|needs| !needs.signed_by.is_empty() || !needs.attestations.is_empty());
+        let needs_signatures = needs.iter().any(|needs| needs.needs_signature());
         let survey = async {
             let repository = image.repository.as_ref().ok_or_else(name_too_long)?;
             let digest =

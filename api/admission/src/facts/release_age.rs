@@ -300,27 +300,20 @@ impl FactSources {
         self.releases(name, current).ok().flatten().filter(|age| !age.satisfies(minimum))
     }
 
-    /// Returns the warnings for an image that is allowed as `digest` while its tag is held back.
-    pub(crate) async fn held_back_warnings(
+    /// Returns a warning if the image is allowed as `digest` while its tag is held back, and that digest cannot be pulled.
+    pub(crate) async fn lost_warning(
         &self,
         image: &ResolvedImage,
         digest: Digest,
         tenant: Tenant<'_>,
         minimum: Duration,
         deadline: Instant,
-    ) -> Vec<String> {
-        let (Some(Repository::Upstream(name)), Some(_)) =
-            (&image.repository, self.held_back(image, tenant, minimum))
-        else {
-            return Vec::new();
-        };
-        let unpinned = "the tag is held back, but the Pod has no digest, so a node that bypasses Trow runs the newer \
-                        release; enable the mutating webhook and mutate.tagToDigest";
+    ) -> Option<String> {
+        let Some(Repository::Upstream(name)) = &image.repository else { return None };
+        self.held_back(image, tenant, minimum)?;
         let lost = "the tag is held back, and its image is neither upstream nor cached, so only nodes that have it can \
                     start it";
-        let warnings =
-            [(image.name.digest.is_none(), unpinned), (self.is_lost(name, digest, deadline).await, lost)];
-        warnings.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
+        self.is_lost(name, digest, deadline).await.then(|| lost.to_owned())
     }
 }
 

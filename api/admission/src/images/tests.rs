@@ -94,10 +94,10 @@ fn every_kind_is_looked_into() {
         let all = found(request.clone());
         assert_eq!(all.len(), 5, "{kind}");
         assert!(all.iter().all(|one| one.contains(&format!(" {at}/"))), "{all:?}");
-        let ToEvaluate::Images { is_pod, .. } = images_to_evaluate(&asked(request)).unwrap() else {
+        let ToEvaluate::Images { object, .. } = images_to_evaluate(&asked(request)).unwrap() else {
             panic!("{kind}")
         };
-        assert!(!is_pod, "{kind}");
+        assert_eq!(object.kind, ObjectKind::Template, "{kind}");
     }
     for (group, kind) in [("", "Service"), ("example.com", "Pod"), ("autoscaling", "Scale"), ("", "Binding")]
     {

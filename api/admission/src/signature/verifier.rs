@@ -2,7 +2,7 @@
 //!
 //! - Concurrent queries for the same image share one search, which takes at most [`SEARCH_TIMEOUT`].
 //! - A positive result is saved in the metadata store by digest and policy revision, so it remains available if
-//!   the signature becomes unreadable. Queries do not wait for this write, and a dry run stores nothing.
+//!   the signature becomes unreadable. For a pushed image, it counts only while the attachments are the same. Queries do not wait for this write, and a dry run stores nothing.
 //! - The signatures that are imported or cached are tried first, so an upstream outage rarely matters.
 //! - A negative result is cached only for [`UNSIGNED_TTL`], because the image may be signed at any moment.
 
@@ -31,7 +31,7 @@ use trow_raft_types::{Command, Digest, Outcome, RepoName};
 use super::candidates::Wanted;
 use super::reader::{ReadFailure, SignatureReader};
 use super::search::{self, KeylessSignature};
-use super::signers::TrustedSigner;
+use super::signers::{Attachments, TrustedSigner};
 use crate::metrics::AdmissionMetrics;
 use crate::replication::state_failure;
 
@@ -91,23 +91,24 @@ struct SearchKey {
     image: Digest,
     revision: u64,
     wanted: Wanted,
+    attachments: Attachments,
     signers: Arc<[TrustedSigner]>,
 }
 
 #[derive(Clone)]
 struct SearchResult {
-    at: Instant,
+    expires: Instant,
     names: Fact<Vec<String>>,
 }
 
 impl SearchResult {
     fn now(names: Fact<Vec<String>>) -> SearchResult {
-        SearchResult { at: Instant::now(), names }
+        let is_signed = matches!(&names, Fact::Known(names) if !names.is_empty());
+        SearchResult { expires: Instant::now() + if is_signed { SIGNED_TTL } else { UNSIGNED_TTL }, names }
     }
 
     fn is_fresh(&self) -> bool {
-        let signed = matches!(&self.names, Fact::Known(names) if !names.is_empty());
-        self.at.elapsed() < if signed { SIGNED_TTL } else { UNSIGNED_TTL }
+        Instant::now() < self.expires
     }
 }
 
@@ -167,17 +168,31 @@ impl Verifier {
         signers: &[(&str, &Signer)],
         attestation: Option<&AttestationType>,
     ) -> Fact<Vec<String>> {
-        let signers = match self.inner.stored_signers(image, revision, signers, attestation) {
-            Ok((_, names)) if !names.is_empty() => return Fact::Known(names),
-            Ok((signers, _)) => signers,
+        let stored =
+            Attachments::of(&self.inner.metadata.local(), repository, image).and_then(|attachments| {
+                Ok((
+                    self.inner.stored_signers(image, revision, signers, attestation, &attachments)?,
+                    attachments,
+                ))
+            });
+        let (signers, attachments) = match stored {
+            Ok(((_, names), _)) if !names.is_empty() => return Fact::Known(names),
+            Ok(((signers, _), attachments)) => (signers, attachments),
             Err(error) => {
                 tracing::error!(cause = %error, "failed to read stored signature verification results");
                 return Fact::Unknown("internal error; see the node's log".to_owned());
             }
         };
         let wanted = attestation.cloned().map_or(Wanted::Signatures, Wanted::Attestations);
-        let question =
-            SearchKey { purpose, repository: repository.clone(), image: *image, revision, wanted, signers };
+        let question = SearchKey {
+            purpose,
+            repository: repository.clone(),
+            image: *image,
+            revision,
+            wanted,
+            attachments,
+            signers,
+        };
         self.inner.search_once(question, self.metrics.clone()).await.names
     }
 
@@ -219,10 +234,12 @@ impl Inner {
         revision: u64,
         signers: &[(&str, &Signer)],
         attestation: Option<&AttestationType>,
+        attachments: &Attachments,
     ) -> Result<(Arc<[TrustedSigner]>, Vec<String>), StateError> {
         let view = self.metadata.local();
-        let signers =
-            signers.iter().map(|(name, signer)| TrustedSigner::new(&view, name, signer, attestation));
+        let signers = signers
+            .iter()
+            .map(|(name, signer)| TrustedSigner::new(&view, name, signer, attestation, attachments));
         let mut signers = signers.collect::<Result<Vec<_>, _>>()?;
         signers.sort_by(|one, other| one.name.cmp(&other.name));
         // In a different revision, the same name may refer to a different signer.
@@ -323,10 +340,14 @@ impl Inner {
                 return SearchResult::now(Fact::Unknown(why));
             }
         };
-        let SearchKey { purpose, image, revision, signers, .. } = question;
+        let SearchKey { purpose, repository, image, revision, attachments, signers, .. } = question;
         let (names, stored): (Vec<_>, Vec<_>) =
             found.into_iter().map(|at| (signers[at].name.clone(), signers[at].stored_name.clone())).unzip();
         tracing::debug!(%image, revision, ?names, "signature lookup finished");
+        // A signature that was pushed during the search must not be credited to the attachments without it.
+        if !Attachments::of(&self.metadata.local(), &repository, &image).is_ok_and(|now| now == attachments) {
+            return SearchResult { expires: Instant::now(), names: Fact::Known(names) };
+        }
         if purpose == Purpose::Run && !names.is_empty() {
             tokio::spawn(store(self.metadata.clone(), image, revision, stored));
         }

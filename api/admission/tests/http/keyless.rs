@@ -202,7 +202,8 @@ async fn a_root_that_retires_the_authority_before_the_signing_time_revokes_a_sto
     let image = fixture.image("app").await;
     fixture.attest(&image, SIGNATURE).await;
     fixture.expect(&image, None).await;
-    let signers = || verified_signers(&fixture.registry.metadata.local(), &image).unwrap();
+    let signers =
+        || verified_signers(&fixture.registry.metadata.local(), &REPO.parse().unwrap(), &image).unwrap();
     let mut applied = fixture.registry.metadata.applied();
     tokio::time::timeout(BOUND, applied.wait_for(|_| signers().is_some())).await.unwrap().map(drop).unwrap();
     assert_eq!(signers().unwrap(), ["release"]);

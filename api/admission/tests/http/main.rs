@@ -19,6 +19,7 @@ mod facts;
 mod keyless;
 mod labels;
 mod mutation;
+mod pinning;
 mod policy_changes;
 mod review_log;
 mod signature_searches;

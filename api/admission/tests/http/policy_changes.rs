@@ -1,7 +1,6 @@
 //! A policy that is replaced while a review is under way.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 use serde_json::json;
@@ -93,7 +92,7 @@ async fn a_review_is_decided_by_the_policy_that_came_while_its_images_were_looke
     let (asked, mut looked_up) = mpsc::unbounded_channel();
     let let_go = std::sync::Arc::new(Semaphore::new(0));
     let slow = std::sync::Arc::new(Slow { asked, let_go: let_go.clone() });
-    let webhook = Webhook::over(&registry, Duration::from_secs(300), slow).await;
+    let webhook = Webhook::over(&registry, None, slow).await;
     let requiring = |image: &str| {
         json!({ "version": 1, "default": "deny", "allow": [{ "image": image, "require": ["exists"] }] })
             .to_string()

@@ -359,6 +359,24 @@ async fn a_signature_that_was_seen_stays_known_until_the_policy_changes() {
     assert_eq!(why(by_both(&late, &at, next).await), "upstream is down");
 }
 
+#[tokio::test]
+async fn a_deleted_signature_of_a_pushed_image_stops_counting() {
+    let (registry, verifier) = started().await;
+    let revision = set_policy(&registry, "version: 1\n").await;
+    let signature = Digest::sha256(REFERRER.as_bytes());
+    registry.push_blob("acme/app", cosign!("app.ecdsa-p256.bundle.json").as_bytes()).await;
+    put(&registry, &signature.to_string(), REFERRER).await;
+    assert_eq!(by_both(&verifier, &own(), revision).await, known(&["ecdsa"]));
+    let is_stored = |_: &u64| registry.metadata.local().verdict(&app()).unwrap().is_some();
+    tokio::time::timeout(BOUND, registry.metadata.applied().wait_for(is_stored)).await.unwrap().unwrap();
+    let copy = Repository::Local("acme/copy".parse().unwrap());
+    assert_eq!(by_both(&verifier, &copy, revision).await, known(&[]), "it counts only in its repository");
+
+    let deletion = Command::DeleteManifest { repo: "acme/app".parse().unwrap(), digest: signature };
+    assert_eq!(registry.metadata.propose("test", deletion).await.unwrap().outcome, Outcome::Done);
+    assert_eq!(by_both(&verifier, &own(), revision).await, known(&[]));
+}
+
 fn signed_by(pem: &str) -> String {
     let allow = json!([{ "image": "**", "signedBy": ["acme-release"] }]);
     json!({ "version": 1, "default": "deny", "allow": allow, "keys": { "acme-release": pem } }).to_string()

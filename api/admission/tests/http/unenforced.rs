@@ -1,4 +1,4 @@
-//! Policies in `warn` and `audit` mode, which never deny.
+//! Reviews without a quorum, and policies in `warn` and `audit` mode, which never deny.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::webhook::{Webhook, set_policy};
 
 const MAX_STALENESS: Duration = Duration::from_millis(1);
 const WARN: &str = "version: 1\nmode: warn\ndefault: deny\n";
-const ENFORCE: &str = "version: 1\ndefault: allow\n";
+const ENFORCE: &str = "version: 1\ndefault: deny\n";
 const BY_NAMESPACE: &str = "\
 version: 1
 allow: [{image: quay.io/**}]
@@ -45,7 +45,7 @@ async fn lose_quorum(peers: &mut Peers, registry: &Registry) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_quorum_each_namespace_follows_its_mode() {
+async fn beyond_max_staleness_each_namespace_follows_its_mode() {
     let mut peers = Peers::start(2).await;
     let registry = peers.registry(1).await;
     let running = Webhook::with(&registry, MAX_STALENESS).await;
@@ -77,19 +77,37 @@ async fn without_a_quorum_each_namespace_follows_its_mode() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_missing_policy_admits_only_if_a_quorum_confirmed_that_none_is_set() {
-    let mut peers = Peers::start(2).await;
-    let registry = peers.registry(1).await;
-    let (running, pod) = (Webhook::with(&registry, MAX_STALENESS).await, reviews::of_image("nginx:1"));
-    until(async || running.validate(&pod).await.is_none()).await;
-    lose_quorum(&mut peers, &registry).await;
-    assert_eq!(running.validate(&pod).await, None);
-    let restarted = Webhook::with(&registry, MAX_STALENESS).await;
-    assert!(restarted.validate(&pod).await.unwrap().contains("no quorum since it started"));
+async fn without_a_quorum_the_stored_policy_decides_and_the_user_is_warned() {
+    for policy in [None, Some("version: 1\nallow: [{image: quay.io/**}]")] {
+        let mut peers = Peers::start(2).await;
+        let registry = peers.registry(1).await;
+        if let Some(policy) = policy {
+            set_policy(&registry, policy).await;
+        }
+        lose_quorum(&mut peers, &registry).await;
+        let restarted = Webhook::start(&registry).await;
+        let allowed = restarted.ask("/validate-image", &reviews::of_image("quay.io/storage/csi:1")).await;
+        assert_eq!(allowed["allowed"], true, "{allowed}");
+        assert!(allowed["warnings"][0].as_str().unwrap().contains("no quorum"), "{allowed}");
+        let denial = restarted.validate(&reviews::of_image("nginx:1")).await;
+        assert_eq!(denial.is_some_and(|why| why.contains("no rule allows")), policy.is_some());
+    }
+}
+
+#[tokio::test]
+async fn a_node_without_stored_state_responds_with_503() {
+    let dir = tempfile::tempdir().unwrap();
+    let settings = trow_raft_consensus::Settings::single_node(trow_raft_types::NodeId(1), dir.path());
+    let mut registry = Registry::start().await;
+    registry.metadata = trow_raft_consensus::Metadata::open(settings).await.unwrap();
+    let webhook = Webhook::start(&registry).await;
+    for path in ["/validate-image", "/pin-image"] {
+        assert_eq!(webhook.send(path, &reviews::of_image("nginx:1")).await.status(), 503, "{path}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_is_admitted_only_if_neither_the_applied_nor_an_uncommitted_policy_is_enforced() {
+async fn a_pod_is_admitted_only_if_both_the_applied_and_an_uncommitted_policy_admit_it() {
     for (applied, logged, is_admitted) in [(ENFORCE, WARN, false), (WARN, ENFORCE, false), (WARN, WARN, true)]
     {
         let mut peers = Peers::start(2).await;
@@ -104,8 +122,13 @@ async fn a_pod_is_admitted_only_if_neither_the_applied_nor_an_uncommitted_policy
         );
         until(async || !registry.metadata.unapplied_policies().await.unwrap().is_empty()).await;
 
-        let webhook = Webhook::with(&registry, MAX_STALENESS).await;
-        assert_eq!(webhook.validate(&reviews::of_image("nginx:1")).await.is_none(), is_admitted, "{logged}");
+        for webhook in [Webhook::start(&registry).await, Webhook::with(&registry, MAX_STALENESS).await] {
+            assert_eq!(
+                webhook.validate(&reviews::of_image("nginx:1")).await.is_none(),
+                is_admitted,
+                "{logged}"
+            );
+        }
     }
 }
 

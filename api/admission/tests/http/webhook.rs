@@ -11,8 +11,9 @@ use prometheus_client::registry::Registry as Counters;
 use reqwest::{Client, RequestBuilder, Response};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
-use trow_api_admission::{Admission, AdmissionMetrics, Namespaces};
+use trow_api_admission::{Admission, AdmissionMetrics, Namespaces, Pinning, Registration};
 use trow_api_oci::HttpMetrics;
+use trow_api_oci::auth::AuthSettings;
 use trow_api_oci::upstreams::Upstreams;
 use trow_api_policy::image_policy::Labels;
 use trow_api_spec::Prefixes;
@@ -55,18 +56,31 @@ pub const HOSTNAMES: [&str; 2] = ["trow.test", "trow.test:5000"];
 
 impl Webhook {
     pub async fn start(registry: &Registry) -> Webhook {
-        Webhook::with(registry, Duration::from_secs(300)).await
+        Webhook::over(registry, None, registry.upstreams.clone()).await
     }
 
     pub async fn with(registry: &Registry, max_staleness: Duration) -> Webhook {
-        Webhook::over(registry, max_staleness, registry.upstreams.clone()).await
+        Webhook::over(registry, Some(max_staleness), registry.upstreams.clone()).await
     }
 
     /// With upstreams of its own.
     pub async fn over(
         registry: &Registry,
-        max_staleness: Duration,
+        max_staleness: Option<Duration>,
         upstreams: Arc<dyn Upstreams>,
+    ) -> Webhook {
+        Webhook::serve(registry, max_staleness, upstreams, Registration::Managed).await
+    }
+
+    pub async fn registered(registry: &Registry, registration: Registration) -> Webhook {
+        Webhook::serve(registry, None, registry.upstreams.clone(), registration).await
+    }
+
+    async fn serve(
+        registry: &Registry,
+        max_staleness: Option<Duration>,
+        upstreams: Arc<dyn Upstreams>,
+        registration: Registration,
     ) -> Webhook {
         let mut counters = Counters::default();
         let namespaces = Arc::new(FakeNamespaces::default());
@@ -81,6 +95,10 @@ impl Webhook {
             hostnames: HOSTNAMES.map(str::to_owned).to_vec(),
             prefixes: Prefixes::from([("hub".parse().unwrap(), "docker.io".parse().unwrap())]),
             max_staleness,
+            pinning: Pinning {
+                rules: AuthSettings::default().rules(registry.metadata.clone()),
+                registration,
+            },
             requests: HttpMetrics::register(&mut counters),
             metrics: AdmissionMetrics::register(&mut counters),
             audit_log: Arc::new(trow_api_oci::audit::NoopAuditSink),
@@ -131,7 +149,11 @@ impl Webhook {
 
     /// The object of the review as it is after the mutation, and the number of operations.
     pub async fn mutate(&self, review: &Value) -> (Value, usize) {
-        let response = self.ask("/mutate-image", review).await;
+        self.mutate_at("/mutate-image", review).await
+    }
+
+    pub async fn mutate_at(&self, path: &str, review: &Value) -> (Value, usize) {
+        let response = self.ask(path, review).await;
         assert_eq!(response["allowed"], true);
         let mut object = review["request"]["object"].clone();
         let Some(patch) = response["patch"].as_str() else { return (object, 0) };

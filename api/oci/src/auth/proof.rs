@@ -1,4 +1,4 @@
-//! Lets a node prove that it knows an admin token, before the CLI sends one that nobody has named.
+//! Lets a node prove that it knows an admin token, before the CLI sends it the default token.
 //!
 //! Each proof is bound to an address, so another server gains nothing by relaying the request to a real node.
 

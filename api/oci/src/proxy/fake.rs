@@ -47,6 +47,8 @@ pub struct Repo {
     pub referrers_by_type: BTreeMap<String, UpstreamList>,
     /// Whether the repository is fetched with credentials.
     pub requires_auth: bool,
+    /// Whether `upstream.deny` names the repository.
+    pub is_denylisted: bool,
     /// The reason why responses may be stale, if any.
     pub stale: Option<String>,
     /// The error to return for every request, if any.
@@ -85,6 +87,10 @@ impl FakeUpstreams {
 }
 
 impl Upstreams for FakeUpstreams {
+    fn is_denylisted(&self, name: &UpstreamName) -> bool {
+        self.inner.lock().repos.get(name).is_some_and(|repo| repo.is_denylisted)
+    }
+
     fn requires_auth(&self, name: &UpstreamName) -> bool {
         self.inner.lock().repos.get(name).is_some_and(|repo| repo.requires_auth)
     }

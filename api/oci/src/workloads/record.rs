@@ -10,7 +10,7 @@ use trow_raft_types::limits::RECORD_CHANGES_MAX;
 use trow_raft_types::{Command, Outcome, RecordChange};
 
 use super::{ImageUse, Listed, Listing, StoredUse, Users};
-use crate::records::{Record as _, Stored, UpdateError};
+use crate::records::{self, Record as _, Stored, Update, UpdateError};
 
 /// The schedule of [`update`].
 pub const JOB: Job =
@@ -44,10 +44,24 @@ pub async fn update(metadata: &Metadata, listing: Option<Listing>) -> Result<(),
     Ok(())
 }
 
+/// Marks the stored list as not current until the next [`update`], and keeps its entries.
+///
+/// # Errors
+/// Fails if there is no quorum.
+pub async fn interrupt(metadata: &Metadata) -> Result<(), UpdateError> {
+    let plan = |view: &View| {
+        let current = Listed::get(view, "")?.filter(|listed| !listed.value.is_interrupted);
+        let change = current.map(|old| Listed { is_interrupted: true, ..old.value }.put("", old.revision));
+        Ok::<_, UpdateError>(Update { changes: Vec::from_iter(change), audit: None, result: () })
+    };
+    records::update(metadata, SYSTEM, plan).await.map(drop)
+}
+
 fn changes(view: &View, listing: Option<Listing>, limit: usize) -> Result<Vec<RecordChange>, StateError> {
     let (mut known, mut changes, time) = (BTreeMap::new(), Vec::new(), view.time()?);
     StoredUse::scan(view, |key, stored| drop(known.insert(key.to_owned(), stored)))?;
-    let listed = listing.as_ref().map(|listing| Listed { is_truncated: listing.len() > limit });
+    let listed =
+        listing.as_ref().map(|listing| Listed { is_truncated: listing.len() > limit, is_interrupted: false });
     let mut uses: Vec<(ImageUse, Users)> = listing.into_iter().flatten().collect();
     uses.sort_by_key(|(_, users)| users.running.is_empty());
     let uses: BTreeMap<String, Users> =

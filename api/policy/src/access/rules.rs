@@ -48,7 +48,7 @@ pub struct AccessRules {
     scan_worker: Option<ScanWorker>,
     /// Whether a rule for `anyone` opens private upstream images to accounts, as it does before safe defaults.
     pub(super) has_earlier_defaults: bool,
-    /// Whether nobody has chosen the policy: it is the default, or an upgrade has stored it.
+    /// Whether the policy is the default or was stored by an upgrade, and not set by an administrator.
     is_default: bool,
     pub(super) private_repos: PrivateRepos,
 }
@@ -137,12 +137,12 @@ impl AccessRules {
         AccessRules { private_repos, ..self }
     }
 
-    /// Marks the policy as one that nobody has chosen.
+    /// Marks the policy as not set by an administrator.
     pub fn marked_default(self) -> AccessRules {
         AccessRules { is_default: true, ..self }
     }
 
-    /// Returns whether nobody has chosen the policy: it is the default, or an upgrade has stored it.
+    /// Returns whether the policy is the default or was stored by an upgrade, and not set by an administrator.
     pub fn is_default(&self) -> bool {
         self.is_default
     }

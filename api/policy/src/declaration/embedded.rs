@@ -81,7 +81,7 @@ impl DeclaredPolicy {
                 if let Some(converted) = image_policy::convert(&self.text)? {
                     (self.text, self.offset) = (converted, None);
                 }
-                Policy::parse(&self.text).map(drop)
+                Policy::parse(&self.text)?.check_new()
             }
         }
     }

@@ -81,6 +81,8 @@ pub enum DecidedBy {
     ReleaseAge(Duration, Option<RuleRef>),
     /// `vulnerabilities`, set for the whole policy or for the namespace.
     Vulnerabilities,
+    /// The setting `upstream.deny`, which is not part of the policy.
+    UpstreamDeny,
     /// No policy has been set yet.
     NotSet,
     /// The text is not a valid image reference.
@@ -98,6 +100,7 @@ impl DecidedBy {
             DecidedBy::RequireDigest(_) => "requireDigest",
             DecidedBy::ReleaseAge(..) => "minimumReleaseAge",
             DecidedBy::Vulnerabilities => "vulnerabilities",
+            DecidedBy::UpstreamDeny => "upstream.deny",
             DecidedBy::NotSet => "notSet",
             DecidedBy::Unreadable => "unreadable",
         }
@@ -132,9 +135,10 @@ impl fmt::Display for DecidedBy {
             }
             DecidedBy::NotSet => f.write_str("no policy"),
             DecidedBy::Unreadable => f.write_str("unreadable name"),
-            DecidedBy::Default | DecidedBy::RequireDigest(_) | DecidedBy::Vulnerabilities => {
-                f.write_str(self.kind())
-            }
+            DecidedBy::Default
+            | DecidedBy::RequireDigest(_)
+            | DecidedBy::Vulnerabilities
+            | DecidedBy::UpstreamDeny => f.write_str(self.kind()),
         }
     }
 }
@@ -146,7 +150,7 @@ pub struct Decision {
     pub image: String,
     /// Whether the image is allowed.
     pub verdict: Verdict,
-    /// The enforcement mode of the namespace, or `warn` if `vulnerabilities` would deny a controller's request.
+    /// The enforcement mode of the namespace, or `warn` if this denial is not enforced there.
     pub mode: Mode,
     /// The rule or setting that determined the decision.
     pub rule: DecidedBy,

@@ -13,7 +13,7 @@ pub enum Denial {
     NoAllowRule,
     /// `forbidTags` matches the tag.
     ForbiddenTag,
-    /// `requireDigest` applies, and the reference has no digest.
+    /// The reference has no digest, and `requireDigest` applies or a Pod that must be signed was not pinned.
     DigestRequired,
     /// The policy requires `exists` or a minimum release age, and the image does not exist.
     ImageNotFound,
@@ -33,6 +33,8 @@ pub enum Denial {
     Vulnerable,
     /// `vulnerabilities` applies, and the image has no recent scan result.
     NotScanned,
+    /// The setting `upstream.deny` names the image.
+    UpstreamDenied,
     /// A requirement could not be checked. A retry may succeed.
     LookupFailed,
     /// The decision depends on namespace labels, which are unavailable.
@@ -61,6 +63,7 @@ impl Denial {
             Denial::InCooldown => "the image is younger than the minimum release age",
             Denial::Vulnerable => "the image has a known vulnerability",
             Denial::NotScanned => "the image has no recent vulnerability scan",
+            Denial::UpstreamDenied => "the upstream repository is on the denylist",
             Denial::LookupFailed => "a requirement could not be checked",
             Denial::LabelsUnknown => "the namespace labels are unknown",
             Denial::InvalidReference => "the image reference is invalid",

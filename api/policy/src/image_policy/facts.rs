@@ -33,6 +33,16 @@ impl RequiredFacts {
         *self == RequiredFacts::default()
     }
 
+    /// Returns whether the image or an attestation about it must be signed.
+    pub fn needs_signature(&self) -> bool {
+        !self.signed_by.is_empty() || !self.attestations.is_empty()
+    }
+
+    /// Returns whether the decision holds only for the digest that was checked.
+    pub fn depends_on_content(&self) -> bool {
+        self.needs_signature() || self.release_age.is_some() || self.scan.is_some()
+    }
+
     /// Returns a description of each requirement, in the terms of the policy.
     pub fn descriptions(&self) -> Vec<String> {
         let required = [(self.exists, "exists"), (self.replicated, "replicated"), (self.digest, "resolves")];

@@ -80,11 +80,6 @@ impl Linter {
             names += over.selector.names.len();
         }
         self.check_vulnerabilities(document);
-        if !document.mutate.tag_to_digest && document.release_ages().any(|age| !age.is_zero()) {
-            let why = "without mutate.tagToDigest, minimumReleaseAge does not stop a container runtime from pulling a \
-                       newer image directly from the upstream: set it";
-            self.warnings.push(why.to_owned());
-        }
         self.warnings.extend(document.warnings.iter().cloned());
         for (name, signer) in &document.signers {
             if let Signer::Identity(identity) = signer {

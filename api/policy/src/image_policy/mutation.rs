@@ -7,7 +7,7 @@ use trow_api_spec::ImageName;
 
 use super::decision::Verdict;
 use super::namespace::{NamespacePolicy, PolicySettings};
-use super::parse::{Document, Mutate, Override};
+use super::parse::{Document, Override};
 use super::pattern::{Glob, Segment};
 use super::rules::Rule;
 use super::scope::EffectivePolicy;
@@ -17,7 +17,7 @@ const WARNINGS_MAX: usize = 100;
 const RULES_MAX: usize = 100_000;
 
 impl EffectivePolicy<'_> {
-    /// Returns whether the policy's `mutate` section applies to the image.
+    /// Returns whether the image's reference may be pinned or rewritten.
     pub fn mutates(self, image: &ImageName) -> bool {
         self.settings.mutates(self.settings.rule_for(image))
     }
@@ -28,15 +28,19 @@ impl NamespacePolicy {
         rule.and_then(|rule| rule.requirements.mutate).unwrap_or(self.mutate)
     }
 
-    /// Returns the requirement that only mutation ties to the image that is pulled, if the rule has one.
-    fn relies_on(&self, mutate: &Mutate, rule: Option<&Rule>) -> Option<&'static str> {
+    /// Returns what it means for the rule's images that they are not pinned, unless that does not matter.
+    fn effect_without_pinning(&self, rule: Option<&Rule>) -> Option<String> {
         if rule.and_then(|rule| rule.requirements.digest).unwrap_or(self.require_digest.value) {
             return None;
         }
-        let has_age = *mutate != Mutate::default() && !self.release_age_for(rule).is_zero();
-        rule.filter(|_| mutate.tag_to_digest)
-            .and_then(signature_field)
-            .or(has_age.then_some("minimumReleaseAge"))
+        let age = "weakens minimumReleaseAge: a container runtime may pull another image under the tag than the one \
+                   that was checked. Consider `requireDigest: true` there";
+        match rule.and_then(signature_field) {
+            Some(field) => {
+                Some(format!("makes {field} deny Pods that name neither a digest nor an immutable tag"))
+            }
+            None => (!self.release_age_for(rule).is_zero()).then(|| age.to_owned()),
+        }
     }
 
     /// Returns the requirement that the images of the rule at `at` would have without it, and its rule.
@@ -76,19 +80,13 @@ fn signature_field(Rule { requirements, .. }: &Rule) -> Option<&'static str> {
     (!requirements.signed_by.is_empty()).then_some("signedBy").or(attestations)
 }
 
-/// Returns a warning for each `mutate: false` that weakens a signature or release age requirement.
+/// Returns a warning for each `mutate: false` that affects a signature or release age requirement.
 pub(super) fn warnings(
     document: &Document,
     top: &NamespacePolicy,
     overrides: &[NamespacePolicy],
 ) -> Vec<String> {
-    let mutate = &document.mutate;
-    let unpinned = |place: String, field: &str| {
-        format!(
-            "{place} has `mutate: false`, which weakens {field}: a container runtime may pull another image under the \
-             tag than the one that was checked. Consider `requireDigest: true` there"
-        )
-    };
+    let unpinned = |place: String, effect: String| format!("{place} has `mutate: false`, which {effect}");
     let (mut warnings, mut budget, mut lists) = (Vec::new(), RULES_MAX, HashSet::new());
     for (at, policy) in std::iter::once(top).chain(overrides).enumerate() {
         let rules = policy.allow.ranked();
@@ -97,15 +95,16 @@ pub(super) fn warnings(
         if !policy.mutate {
             let inheriting = rules.iter().filter(|rule| rule.requirements.mutate.is_none()).map(Some);
             let mut allowed = inheriting.chain((policy.default == Verdict::Allow).then_some(None));
-            let field = allowed.find_map(|rule| policy.relies_on(mutate, rule));
-            warnings.extend(field.map(|field| unpinned(format!("namespaces[{}]", at - 1), field)));
+            let effect = allowed.find_map(|rule| policy.effect_without_pinning(rule));
+            warnings.extend(effect.map(|effect| unpinned(format!("namespaces[{}]", at - 1), effect)));
         }
         let is_new_list = lists.insert(Arc::as_ptr(&policy.allow));
         for (at, rule) in rules.iter().enumerate().filter(|(_, rule)| rule.requirements.mutate == Some(false))
         {
             let place = &rule.rule_ref;
-            warnings
-                .extend(policy.relies_on(mutate, Some(rule)).map(|field| unpinned(place.to_string(), field)));
+            warnings.extend(
+                policy.effect_without_pinning(Some(rule)).map(|effect| unpinned(place.to_string(), effect)),
+            );
             if is_new_list && let Some(rest) = budget.checked_sub(rules.len()) {
                 budget = rest;
                 warnings.extend(policy.replaced_by(at).map(|(field, other)| {
@@ -155,7 +154,7 @@ mod tests {
 
     fn policy(rest: &str) -> Policy {
         let identity = "identities: {ci: {issuer: 'https://ci.example', subject: a@example.com}}";
-        Policy::parse(&format!("version: 1\n{identity}\nmutate: {{tagToDigest: true}}\n{rest}")).unwrap()
+        Policy::parse(&format!("version: 1\n{identity}\n{rest}")).unwrap()
     }
 
     #[test]
@@ -173,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn switching_mutation_off_warns_only_if_that_weakens_a_requirement() {
+    fn switching_mutation_off_warns_only_if_that_affects_a_requirement() {
         let off = "namespaces: [{match: [mesh], mutate: false}]";
         let before = |entry: &str| format!("namespaces: [{{match: [mesh], mutate: false}}, {entry}]");
         for (rest, expected) in [
@@ -218,10 +217,7 @@ mod tests {
             assert_eq!(warnings.len(), usize::from(expected.is_some()), "{rest}: {warnings:?}");
             if let Some((place, field)) = expected {
                 let warning = warnings[0];
-                assert!(
-                    warning.starts_with(place) && warning.contains(&format!("weakens {field}")),
-                    "{warning}"
-                );
+                assert!(warning.starts_with(place) && warning.contains(field), "{warning}");
             }
         }
     }

@@ -84,6 +84,7 @@ pub(super) struct Document {
     pub(super) controllers: Option<Vec<String>>,
     /// The warnings about how values are written.
     pub(super) warnings: Vec<String>,
+    pub(super) errors_if_new: Vec<Invalid>,
 }
 
 impl Document {
@@ -165,6 +166,7 @@ fn sections(reader: &mut Reader, root: &Node) -> Option<Document> {
     Some(Document {
         controllers,
         warnings: std::mem::take(&mut reader.warnings),
+        errors_if_new: std::mem::take(&mut reader.errors_if_new),
         top,
         overrides,
         signers: defined.into_iter().filter_map(|(name, signer)| Some((name, signer?))).collect(),

@@ -385,9 +385,12 @@ mutate: {tagToDigest: true}
     }
 
     #[test]
-    fn a_minimum_without_tag_to_digest_causes_a_warning() {
-        assert_eq!(Policy::parse(POLICY).unwrap().warnings(), [""; 0]);
-        let policy = Policy::parse(&POLICY.replace("tagToDigest: true", "")).unwrap();
-        assert!(policy.warnings()[0].contains("mutate.tagToDigest"), "{:?}", policy.warnings());
+    fn an_enforced_minimum_pins_digests_without_a_mutate_section() {
+        let text = POLICY.replace("tagToDigest: true", "");
+        let policy = Policy::parse(&text).unwrap();
+        assert_eq!(policy.warnings(), [""; 0]);
+        assert!(policy.pins_digests());
+        assert!(!Policy::parse("version: 1\nmode: warn\nminimumReleaseAge: 3d").unwrap().pins_digests());
+        assert!(!Policy::parse("version: 1\nminimumReleaseAge: 0s").unwrap().pins_digests());
     }
 }

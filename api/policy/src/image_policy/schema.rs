@@ -73,7 +73,7 @@ struct Namespaces {
     allow: Option<Vec<Allow>>,
     /// Denied images. Replaces the top-level list.
     deny: Option<Vec<Deny>>,
-    /// Whether the top-level mutate section applies in these namespaces. Default: true.
+    /// Whether images are pinned or rewritten in these namespaces. Default: true.
     mutate: Option<bool>,
 }
 
@@ -132,7 +132,7 @@ struct Allow {
     attestations: Option<Vec<Attestation>>,
     minimum_release_age: Option<ReleaseAge>,
     vulnerabilities: Option<Vulnerabilities>,
-    /// Whether the top-level mutate section applies to these images. Overrides the namespace's setting.
+    /// Whether these images are pinned or rewritten. Overrides the namespace's setting.
     mutate: Option<bool>,
 }
 
@@ -241,7 +241,7 @@ enum Require {
 #[schemars(rename_all = "camelCase", deny_unknown_fields)]
 #[expect(dead_code, reason = "only its schema is used")]
 struct Mutate {
-    /// Resolve tags and add the digest to the reference. Default: false.
+    /// Add the digest to every tag, even if the policy does not check the content of the image. Default: false.
     tag_to_digest: Option<bool>,
     /// Registry host to pull upstream images through, such as trow.example.com. Empty disables this.
     mirror: Option<String>,

@@ -84,7 +84,7 @@ impl Scope<'_> {
 
     /// Returns whether any of the policies that may apply has `mode: enforce`.
     pub fn may_enforce(&self) -> bool {
-        self.possible().any(|it| it.policy.is_set && it.settings.mode == Mode::Enforce)
+        self.possible().any(EffectivePolicy::is_enforced)
     }
 
     /// Returns the index of the applicable override in `namespaces`, if any.
@@ -117,6 +117,11 @@ fn strictness(decision: &Decision) -> u8 {
 }
 
 impl EffectivePolicy<'_> {
+    /// Returns whether a policy is set, and has `mode: enforce` here.
+    pub fn is_enforced(self) -> bool {
+        self.policy.is_set && self.settings.mode == Mode::Enforce
+    }
+
     /// Returns the policy for another name of an image. For that name, only a rule's own `vulnerabilities` applies,
     /// because the general one would defeat an exemption for the image's main name.
     #[must_use]

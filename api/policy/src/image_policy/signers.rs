@@ -1,5 +1,7 @@
 //! Parses `keys`, `identities` and `attestations`, and checks the requirements that refer to them.
 
+use trow_api_spec::text::excerpt;
+
 use super::Policy;
 use super::denial::Denial;
 use super::facts::Facts;
@@ -8,7 +10,7 @@ use super::rules::Requirements;
 use crate::signature::identity::{ClaimPattern, GITHUB_ISSUER};
 use crate::signature::sigstore::DEFAULT_ROOT;
 use crate::signature::{AttestationType, Identity, PublicKey, Signer};
-use crate::yaml::reader::{FieldValue, Fields, Reader};
+use crate::yaml::reader::{FieldValue, Fields, Invalid, Reader};
 use crate::yaml::{Position, Value};
 
 /// The valid fields of an identity and of an attestation.
@@ -121,12 +123,29 @@ fn identity(reader: &mut Reader, place: &FieldValue<'_>) -> Option<Signer> {
             .ok()
     });
     Some(Signer::Identity(Identity {
-        issuer: reader.text(&issuer?)?.to_owned(),
+        issuer: issuer_url(reader, &issuer?)?,
         subject,
         source_repository,
         source_repository_owner_id,
         trust_root: trust_root.unwrap_or(DEFAULT_ROOT).to_owned(),
     }))
+}
+
+/// Parses an issuer. No certificate has one that is not a URL, so such an identity would deny every image.
+fn issuer_url(reader: &mut Reader, place: &FieldValue<'_>) -> Option<String> {
+    let text = reader.text(place)?;
+    let stray = text.chars().find(|c| !c.is_ascii_graphic() || "\"'`<>".contains(*c));
+    let is_url = text.parse::<http::Uri>().is_ok_and(|url| {
+        matches!(url.scheme_str(), Some("https" | "http")) && url.host().is_some_and(|host| !host.is_empty())
+    });
+    if stray.is_some() || !is_url {
+        let remedy = stray
+            .map_or(format!("use one such as {GITHUB_ISSUER}"), |c| format!("remove the character {c:?}"));
+        let Position { line, column } = place.node.at;
+        let why = format!("{:?} is not a URL: {remedy}", excerpt(text));
+        reader.errors_if_new.push(Invalid { field: place.field.clone(), line, column, why });
+    }
+    Some(text.to_owned())
 }
 
 /// Parses the field `signedBy`, and adds its names to `references`.
@@ -262,6 +281,30 @@ mod tests {
         }
         let key = include_str!("../signature/fixtures/cosign/ecdsa-p256.pub");
         assert!(error(&format!("{IDENTITIES}\nkeys: {{ci: {key:?}}}")).contains("same name"));
+    }
+
+    #[test]
+    fn an_issuer_that_is_not_a_url_rejects_only_a_new_policy() {
+        for (issuer, says) in [
+            ("https://i.test/realms/a", None),
+            ("http://127.0.0.1:8080", None),
+            ("“https://i.test”", Some("remove the character '“'")),
+            ("https://i.test’", Some("remove the character '’'")),
+            ("https://i.test\u{200b}", Some("remove the character '\\u{200b}'")),
+            ("' https://i.test'", Some("remove the character ' '")),
+            ("<https://i.test>", Some("remove the character '<'")),
+            ("i.test", Some("is not a URL")),
+            ("https://", Some("is not a URL")),
+        ] {
+            let text =
+                format!("version: 1\nidentities:\n  ci:\n    subject: a@example.com\n    issuer: {issuer}");
+            let error = Policy::parse(&text).unwrap().check_new().err().map(|all| all[0].to_string());
+            assert_eq!(error.is_some(), says.is_some(), "{issuer}");
+            assert!(
+                error.iter().zip(says).all(|(error, says)| error.contains(says) && error.contains("line 5")),
+                "{error:?}"
+            );
+        }
     }
 
     #[test]

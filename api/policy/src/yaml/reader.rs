@@ -84,11 +84,13 @@ pub(crate) struct Reader {
     errors: Vec<Invalid>,
     /// Warnings about valid values that may not mean what their author intended.
     pub(crate) warnings: Vec<String>,
+    /// Errors that reject only a new policy, because a stored one must stay readable.
+    pub(crate) errors_if_new: Vec<Invalid>,
 }
 
 impl Reader {
     pub(crate) fn new(syntax: Syntax) -> Reader {
-        Reader { syntax, errors: Vec::new(), warnings: Vec::new() }
+        Reader { syntax, errors: Vec::new(), warnings: Vec::new(), errors_if_new: Vec::new() }
     }
 
     pub(crate) fn is_strict(&self) -> bool {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Result, ensure};
 use chaos_tests::report::scenario;
 use chaos_tests::scan::kinds::{self, Kind};
-use chaos_tests::scan::{LOG4SHELL, Scanner};
+use chaos_tests::scan::{Artifact, LOG4SHELL, MENTIONED_CVE, Scanner};
 use chaos_tests::test_cluster::{LIMIT, WAIT_LIMIT};
 use chaos_tests::wait::until;
 use serde_json::Value;
@@ -57,6 +57,20 @@ async fn parity() -> Result<()> {
     ensure!(scanner.images_read() == 2 * kinds.len() + 1, "{} images were read", scanner.images_read());
     ensure!(!fixture.expect_exit(0, "ls team-a/old").await?.contains("jars"));
     fixture.expect_output(0, "vulns openssl", "libssl3 3.5.0-r0 (openssl)").await?;
+
+    let found = fixture.json(&format!("vulns {MENTIONED_CVE}")).await?;
+    ensure!(
+        items(&found["images"]).map(|it| &it["tag"]).eq(["suse"]),
+        "only an advisory covers other CVEs: {found}"
+    );
+    // None of these has a finding, and the database has advisories for all releases but the first.
+    fixture.expect_output(6, "scan image team-a/old:ubi10 --severity low", "OS packages not checked").await?;
+    fixture.expect_output(0, "scan image team-a/old:vendor --severity low", "none found").await?;
+    let alma = ("etc/almalinux-release", "AlmaLinux release 9.4\n");
+    Artifact::with_rpm("tzdata", "AlmaLinux", &[alma])?
+        .push(&fixture.nodes[0], "team-a/old", "minimal")
+        .await?;
+    fixture.expect_output(0, "scan image team-a/old:minimal --severity low", "none found").await?;
     registry.fixture.done()
 }
 

@@ -71,12 +71,12 @@ async fn findings() -> Result<()> {
         image.push(&fixture.nodes[0], "team-a/odd", &tag.to_string()).await?;
     }
     for (tag, (_, gap)) in gaps.iter().enumerate() {
-        fixture.expect_output(0, &format!("scan image team-a/odd:{tag} --severity low"), gap).await?;
+        fixture.expect_output(6, &format!("scan image team-a/odd:{tag} --severity low"), gap).await?;
     }
     ensure!(!fixture.expect_exit(0, "ls team-a/odd").await?.contains("none found"));
     Artifact::image(&[npm])?.push(&fixture.nodes[0], "team-a/without-os", "1").await?;
     fixture.expect_output(0, "scan image team-a/without-os:1", "none found").await?;
-    fixture.expect_output(0, "vulns CVE-2000-1", "5 could be checked only in part").await?;
+    fixture.expect_output(6, "vulns CVE-2000-1", "8 could be checked only in part").await?;
     ensure!(scanner.images_read() == 9, "{} images were read", scanner.images_read());
     eprintln!(
         "peak memory: worker {} bytes, node {}",

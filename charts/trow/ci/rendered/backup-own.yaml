@@ -24,6 +24,7 @@ spec:
     - ports:
         - port: clients
         - port: metrics
+        # Also while the webhook is being disabled, because the old Pods serve it until it is unregistered.
         - port: webhook
     - from:
         - podSelector:
@@ -119,7 +120,7 @@ data:
       service = "trow-webhook.trow"
   # An empty user list. Pushing requires the admin token or a permission in the access policy.
   htpasswd: ""
-  # Always present: during an upgrade that disables the webhook, old Pods need this file to restart.
+  # Always present: during an upgrade that disables the webhook, old Pods need this file to restart and to unregister.
   webhooks.yaml: |
     validating:
       - name: pods.trow.io
@@ -200,7 +201,46 @@ data:
             operations: [CREATE, UPDATE]
             resources: [jobs, cronjobs]
             scope: Namespaced
-    mutating: []
+    mutating:
+      # /pin-image only pins the images whose content the policy checks. /mutate-image also applies its `mutate` section.
+      - name: rewrite.trow.io
+        admissionReviewVersions: [v1]
+        matchPolicy: Equivalent
+        timeoutSeconds: 10
+        clientConfig:
+          service:
+            name: trow-webhook
+            namespace: trow
+            path: /pin-image
+            port: 443
+        namespaceSelector:
+          matchExpressions:
+            # Trow's own Pods must be able to start while the webhook is down.
+            - key: kubernetes.io/metadata.name
+              operator: NotIn
+              values: ["trow","kube-system"]
+        sideEffects: None
+        # The validating webhook checks the result.
+        failurePolicy: Ignore
+        reinvocationPolicy: IfNeeded
+        matchConditions:
+          - name: images-may-have-changed
+            expression: >-
+              request.operation == 'CREATE'
+              || (has(request.subResource) && request.subResource != '')
+              || object.spec.containers.map(c, c.image) != oldObject.spec.containers.map(c, c.image)
+              || (has(object.spec.initContainers) && object.spec.initContainers.map(c, c.image) != oldObject.spec.initContainers.map(c, c.image))
+        rules:
+          - apiGroups: [""]
+            apiVersions: ["*"]
+            operations: [CREATE, UPDATE]
+            resources: [pods]
+            scope: Namespaced
+          - apiGroups: [""]
+            apiVersions: ["*"]
+            operations: [UPDATE]
+            resources: [pods/ephemeralcontainers]
+            scope: Namespaced
 ---
 # Source: trow/templates/services.yaml
 # For clients.
@@ -727,6 +767,19 @@ spec:
                 items:
                   - key: tls.crt
                     path: tls.crt
+---
+# Source: trow/templates/webhook.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingWebhookConfiguration
+metadata:
+  name: trow.trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 ---
 # Source: trow/templates/webhook.yaml
 # Initially empty, so that a failed installation blocks no Pods. The leader adds `webhooks` while a policy is in force.

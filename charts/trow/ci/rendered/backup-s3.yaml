@@ -99,7 +99,7 @@ data:
           serviceAccountTokenAudience: "trow"
           cacheType: Token
           requireServiceAccount: true
-  # Always present: during an upgrade that disables the webhook, old Pods need this file to restart.
+  # Always present: during an upgrade that disables the webhook, old Pods need this file to restart and to unregister.
   webhooks.yaml: |
     validating:
       - name: pods.trow.io
@@ -180,7 +180,46 @@ data:
             operations: [CREATE, UPDATE]
             resources: [jobs, cronjobs]
             scope: Namespaced
-    mutating: []
+    mutating:
+      # /pin-image only pins the images whose content the policy checks. /mutate-image also applies its `mutate` section.
+      - name: rewrite.trow.io
+        admissionReviewVersions: [v1]
+        matchPolicy: Equivalent
+        timeoutSeconds: 10
+        clientConfig:
+          service:
+            name: trow-webhook
+            namespace: trow
+            path: /pin-image
+            port: 443
+        namespaceSelector:
+          matchExpressions:
+            # Trow's own Pods must be able to start while the webhook is down.
+            - key: kubernetes.io/metadata.name
+              operator: NotIn
+              values: ["trow","kube-system"]
+        sideEffects: None
+        # The validating webhook checks the result.
+        failurePolicy: Ignore
+        reinvocationPolicy: IfNeeded
+        matchConditions:
+          - name: images-may-have-changed
+            expression: >-
+              request.operation == 'CREATE'
+              || (has(request.subResource) && request.subResource != '')
+              || object.spec.containers.map(c, c.image) != oldObject.spec.containers.map(c, c.image)
+              || (has(object.spec.initContainers) && object.spec.initContainers.map(c, c.image) != oldObject.spec.initContainers.map(c, c.image))
+        rules:
+          - apiGroups: [""]
+            apiVersions: ["*"]
+            operations: [CREATE, UPDATE]
+            resources: [pods]
+            scope: Namespaced
+          - apiGroups: [""]
+            apiVersions: ["*"]
+            operations: [UPDATE]
+            resources: [pods/ephemeralcontainers]
+            scope: Namespaced
 ---
 # Source: trow/templates/policies.yaml
 # The leader watches this ConfigMap and applies it, so whoever can write it is an administrator of Trow.
@@ -444,11 +483,11 @@ rules:
     resources: [poddisruptionbudgets]
     resourceNames: [trow]
     verbs: [get, patch]
-  # Tells a Pod that is cut off from its peers that they have a quorum.
+  # Tells a Pod that is cut off from its peers that they have a quorum. OpenShift requires `delete` to set its owner.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [trow-quorum]
-    verbs: [get, patch]
+    verbs: [get, patch, delete]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]
@@ -966,6 +1005,19 @@ spec:
                 items:
                   - key: admin.token
                     path: admin.token
+---
+# Source: trow/templates/webhook.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingWebhookConfiguration
+metadata:
+  name: trow.trow
+  labels:
+    app.kubernetes.io/instance: trow
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trow
+    app.kubernetes.io/version: 1.0.0
+    helm.sh/chart: trow-1.0.0
+    trow.io/namespace: trow
 ---
 # Source: trow/templates/webhook.yaml
 # Initially empty, so that a failed installation blocks no Pods. The leader adds `webhooks` while a policy is in force.

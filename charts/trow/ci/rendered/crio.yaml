@@ -111,88 +111,9 @@ data:
           serviceAccountTokenAudience: "trow"
           cacheType: Token
           requireServiceAccount: true
-  # Always present: during an upgrade that disables the webhook, old Pods need this file to restart.
+  # Always present: during an upgrade that disables the webhook, old Pods need this file to restart and to unregister.
   webhooks.yaml: |
-    validating:
-      - name: pods.trow.io
-        admissionReviewVersions: [v1]
-        matchPolicy: Equivalent
-        timeoutSeconds: 10
-        clientConfig:
-          service:
-            name: trow-webhook
-            namespace: trow
-            path: /validate-image
-            port: 443
-        namespaceSelector:
-          matchExpressions:
-            # Trow's own Pods must be able to start while the webhook is down.
-            - key: kubernetes.io/metadata.name
-              operator: NotIn
-              values: ["trow","trow-machines","kube-system"]
-        # A real review may record that an image is signed.
-        sideEffects: NoneOnDryRun
-        failurePolicy: Fail
-        matchConditions:
-          - name: images-may-have-changed
-            expression: >-
-              request.operation == 'CREATE'
-              || (has(request.subResource) && request.subResource != '')
-              || object.spec.containers.map(c, c.image) != oldObject.spec.containers.map(c, c.image)
-              || (has(object.spec.initContainers) && object.spec.initContainers.map(c, c.image) != oldObject.spec.initContainers.map(c, c.image))
-        rules:
-          - apiGroups: [""]
-            apiVersions: ["*"]
-            operations: [CREATE, UPDATE]
-            resources: [pods]
-            scope: Namespaced
-          - apiGroups: [""]
-            apiVersions: ["*"]
-            operations: [UPDATE]
-            resources: [pods/ephemeralcontainers]
-            scope: Namespaced
-      # Provides early feedback on workloads. Their Pods are validated too, but only warned about for `vulnerabilities`.
-      - name: templates.trow.io
-        admissionReviewVersions: [v1]
-        matchPolicy: Equivalent
-        timeoutSeconds: 10
-        clientConfig:
-          service:
-            name: trow-webhook
-            namespace: trow
-            path: /validate-image
-            port: 443
-        namespaceSelector:
-          matchExpressions:
-            # Trow's own Pods must be able to start while the webhook is down.
-            - key: kubernetes.io/metadata.name
-              operator: NotIn
-              values: ["trow","trow-machines","kube-system"]
-        sideEffects: NoneOnDryRun
-        failurePolicy: Ignore
-        matchConditions:
-          - name: images-may-have-changed
-            expression: >-
-              request.operation == 'CREATE'
-              || (has(object.spec.template) && object.spec.template != oldObject.spec.template)
-              || (has(object.spec.jobTemplate) && object.spec.jobTemplate != oldObject.spec.jobTemplate)
-        rules:
-          - apiGroups: [""]
-            apiVersions: ["*"]
-            operations: [CREATE, UPDATE]
-            resources: [replicationcontrollers]
-            scope: Namespaced
-          - apiGroups: [apps]
-            apiVersions: ["*"]
-            operations: [CREATE, UPDATE]
-            resources: [deployments, statefulsets, daemonsets, replicasets]
-            scope: Namespaced
-          - apiGroups: [batch]
-            apiVersions: ["*"]
-            operations: [CREATE, UPDATE]
-            resources: [jobs, cronjobs]
-            scope: Namespaced
-    mutating: []
+    validating: []
 ---
 # Source: trow/templates/policies.yaml
 # The leader watches this ConfigMap and applies it, so whoever can write it is an administrator of Trow.
@@ -437,11 +358,11 @@ rules:
     resources: [poddisruptionbudgets]
     resourceNames: [trow]
     verbs: [get, patch]
-  # Tells a Pod that is cut off from its peers that they have a quorum.
+  # Tells a Pod that is cut off from its peers that they have a quorum. OpenShift requires `delete` to set its owner.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [trow-quorum]
-    verbs: [get, patch]
+    verbs: [get, patch, delete]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]

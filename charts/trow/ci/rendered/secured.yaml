@@ -24,6 +24,7 @@ spec:
     - ports:
         - port: clients
         - port: metrics
+        # Also while the webhook is being disabled, because the old Pods serve it until it is unregistered.
         - port: webhook
     - from:
         - podSelector:
@@ -160,7 +161,7 @@ data:
           serviceAccountTokenAudience: "trow"
           cacheType: Token
           requireServiceAccount: true
-  # Always present: during an upgrade that disables the webhook, old Pods need this file to restart.
+  # Always present: during an upgrade that disables the webhook, old Pods need this file to restart and to unregister.
   webhooks.yaml: |
     validating:
       - name: pods.trow.io
@@ -242,6 +243,7 @@ data:
             resources: [jobs, cronjobs]
             scope: Namespaced
     mutating:
+      # /pin-image only pins the images whose content the policy checks. /mutate-image also applies its `mutate` section.
       - name: rewrite.trow.io
         admissionReviewVersions: [v1]
         matchPolicy: Equivalent
@@ -543,11 +545,11 @@ rules:
     resources: [poddisruptionbudgets]
     resourceNames: [trow]
     verbs: [get, patch]
-  # Tells a Pod that is cut off from its peers that they have a quorum.
+  # Tells a Pod that is cut off from its peers that they have a quorum. OpenShift requires `delete` to set its owner.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [trow-quorum]
-    verbs: [get, patch]
+    verbs: [get, patch, delete]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]

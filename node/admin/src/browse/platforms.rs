@@ -137,7 +137,7 @@ fn describe(
         kind: manifest.kind(),
         platforms: Vec::new(),
         platform_count,
-        signed_by: trow_api_admission::signature::verified_signers(manifests.view, &digest)?,
+        signed_by: trow_api_admission::signature::verified_signers(manifests.view, manifests.repo, &digest)?,
         pushed_at: crate::blob::rfc3339(manifest.row.pushed_at),
         by: manifest.row.by.clone(),
         restored_by: None,

@@ -207,7 +207,9 @@ pub(crate) fn planned(repo: &RepoName, due: PendingDeletion) -> PlannedDeletion 
 pub(crate) fn in_use_tracking(view: &View, settings: Settings) -> Result<InUseTracking, StateError> {
     Ok(match settings.tracks_running {
         false => InUseTracking::Off,
-        true if in_use::is_fresh(view, settings.tick)? => InUseTracking::Fresh,
+        true if in_use::is_fresh(view, settings.tick)? && !trow_api_oci::workloads::is_interrupted(view)? => {
+            InUseTracking::Fresh
+        }
         true => InUseTracking::Stale,
     })
 }

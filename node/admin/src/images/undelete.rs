@@ -13,7 +13,7 @@ use trow_api_admin::types::images::ImageChanges;
 use trow_api_admin::types::target::Target;
 use trow_api_spec::image::attachment::Subject;
 use trow_blobs::gc::steps::StepRunner;
-use trow_raft_state::{Page, StateError, Undoable, View};
+use trow_raft_state::{DeletionBatches, Page, StateError, Undoable, View};
 use trow_raft_types::limits::STEP;
 use trow_raft_types::{Command, Digest, Reference, RepoName, Tag};
 
@@ -43,6 +43,7 @@ pub(super) struct Deleted {
     tags: BTreeMap<Tag, Digest>,
     /// The attachment manifests and tags, by subject.
     attachments: BTreeMap<Subject, Vec<Attachment>>,
+    batches: DeletionBatches,
 }
 
 pub(crate) async fn undelete(
@@ -91,11 +92,11 @@ impl Deleted {
                 attachments.entry(subject).or_default().push((tag.cloned(), digest));
             }
         }
-        Ok(Deleted {
-            manifests: manifests.into_iter().map(|(digest, _)| digest).collect(),
-            tags,
-            attachments,
-        })
+        let manifests: Vec<Digest> = manifests.into_iter().map(|(digest, _)| digest).collect();
+        let deletions = manifests.iter().filter_map(|digest| view.deleted(repo, digest).transpose());
+        let batches =
+            deletions.map(|deleted| Ok(deleted?.change.index)).collect::<Result<_, StateError>>()?;
+        Ok(Deleted { manifests, tags, attachments, batches })
     }
 
     fn select(self, view: &View, target: &Target) -> Result<Restoration, StateError> {
@@ -173,7 +174,7 @@ impl Deleted {
             for attachment @ (tag, manifest) in
                 self.attachments.get(&Subject::of(&digest)).into_iter().flatten()
             {
-                if revoked::was_deleted_before(view, repo, attachment, &deleted.change)? {
+                if revoked::was_deleted_before(view, (repo, self), attachment, &deleted.change)? {
                     parts.revoked.insert(revoked::reference(attachment));
                     continue;
                 }

@@ -89,7 +89,7 @@ pub(super) async fn explain(r: Request<ExplainImages, ImagePolicy>) -> Result<Ex
         }
         None => PolicyEvaluation { explainer, by: set, before: None },
     };
-    answer.adds_digests = judge.by.policy.mutate().tag_to_digest;
+    answer.adds_digests = judge.by.policy.mutate().tag_to_digest || judge.by.policy.pins_digests();
     let namespace = request.namespace.unwrap_or_else(|| DEFAULT_NAMESPACE.to_owned());
     let question = ExplainQuery {
         namespace: &namespace,

@@ -10,7 +10,7 @@ use trow_api_admission::Explainer;
 use trow_api_policy::image_policy::Policy;
 use trow_raft_state::{StateError, View};
 
-/// Warns while the policy cannot be enforced, or `mutate.mirror` renames images that require a login.
+/// Warns while the policy cannot be enforced in full, or `mutate.mirror` renames images that require a login.
 pub struct PolicyWarnings {
     explainer: Explainer,
     /// The last revision that was parsed, and its policy if it is valid.
@@ -55,6 +55,8 @@ impl WarningSource for PolicyWarnings {
         });
         let mirror = self.explainer.mirror_login_warning(&policy);
         let mirror = mirror.map(|(text, remedy)| Finding::warning("mirror_needs_login", text, remedy));
-        Ok(scans.into_iter().chain(mirror).collect())
+        let rollout = self.explainer.rollout_warnings(&policy)?;
+        let rollout = rollout.into_iter().map(|it| Finding::warning(it.kind, it.text, it.remedy));
+        Ok(scans.into_iter().chain(mirror).chain(rollout).collect())
     }
 }

@@ -140,7 +140,7 @@ pub(crate) fn is_shared_object(object: &ObjectName) -> bool {
 /// Returns the hash of every shared value.
 pub(super) fn hashes(view: &View) -> Result<BTreeMap<Key, Digest>, StateError> {
     let mut all = BTreeMap::new();
-    // Nobody has chosen the policy that an upgrade stores, so it must not replace the other site's.
+    // The policy that an upgrade stores is only a default, so it must not replace the other site's.
     let is_kept = view.access_versions()?.is_kept;
     for name in POLICIES.into_iter().filter(|name| !is_kept || *name != PolicyName::Access) {
         all.extend(

@@ -85,7 +85,14 @@ fn image_policy(stats: StatsCollector, origin: Arc<Mutex<Origin>>) -> policy::Im
         Arc::new(stats.blobs.clone()),
         Arc::new(FakeUpstreams::default()),
         Default::default(),
-        (Arc::new(NoNamespaces), Arc::new(trow_api_admission::NoScans)),
+        (
+            Arc::new(NoNamespaces),
+            Arc::new(trow_api_admission::NoScans),
+            trow_api_admission::Pinning {
+                rules: AuthSettings::default().rules(stats.metadata.clone()),
+                registration: trow_api_admission::Registration::NoWebhook,
+            },
+        ),
         &[],
         &Prefixes::default(),
     );

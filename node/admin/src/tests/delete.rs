@@ -58,8 +58,7 @@ async fn a_revoked_attachment_is_restored_only_if_it_is_named() {
         let kept = push(&node, repo, "kept", Some(image), &[]).await;
         let name: trow_raft_types::RepoName = repo.parse().unwrap();
         for digest in [signature, revoked] {
-            let deletion = Command::DeleteManifest { repo: name.clone(), digest };
-            assert_eq!(node.metadata.propose("team", deletion).await.unwrap().outcome, Outcome::Done);
+            assert_eq!(node.ask("DELETE", &format!("images?image={repo}@{digest}")).await.status, 200);
         }
         assert_eq!(node.ask("DELETE", &format!("images?image={deleted}")).await.status, 200);
         let restored = node.ask("POST", undo).await;
@@ -71,6 +70,18 @@ async fn a_revoked_attachment_is_restored_only_if_it_is_named() {
         node.ask("POST", &format!("images/undelete?image={repo}@{revoked}")).await;
         assert!(has(revoked), "{undo}");
     }
+}
+
+#[tokio::test]
+async fn a_repository_that_took_several_batches_to_delete_is_restored_with_all_its_signatures() {
+    let node = Node::start().await;
+    for at in 0..trow_raft_types::limits::STEP {
+        let image = push(&node, "app", &format!("image {at}"), None, &[]).await;
+        push(&node, "app", &format!("signature {at}"), Some(image), &[]).await;
+    }
+    assert_eq!(node.ask("DELETE", "images?image=app").await.body["done"], true);
+    let restored = node.ask("POST", "images/undelete?image=app").await.body;
+    assert_eq!(restored["manifests"].as_array().map(Vec::len), Some(2 * trow_raft_types::limits::STEP));
 }
 
 #[tokio::test]

@@ -165,6 +165,13 @@ impl UpstreamSettings {
         self.hosts.values().filter_map(|host| host.ca.as_deref())
     }
 
+    /// Returns whether a `deny` list names the repository.
+    pub fn is_denylisted(&self, name: &UpstreamName) -> bool {
+        let own = self.hosts.get(name.host());
+        self.repositories.denies(&name.to_string())
+            || own.is_some_and(|own| own.repositories.denies(name.repo().as_str()))
+    }
+
     /// Checks that a repository is allowed.
     ///
     /// # Errors
@@ -182,8 +189,12 @@ impl UpstreamSettings {
 }
 
 impl RepositoryFilter {
+    fn denies(&self, repository: &str) -> bool {
+        self.deny.iter().any(|pattern| pattern.matches(repository))
+    }
+
     fn allows(&self, repository: &str, section: &str) -> Result<(), String> {
-        if self.deny.iter().any(|pattern| pattern.matches(repository)) {
+        if self.denies(repository) {
             return Err(format!("pulling {repository} through this registry is denied ({section}.deny)"));
         }
         if !self.allow.iter().any(|pattern| pattern.matches(repository)) {

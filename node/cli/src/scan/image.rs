@@ -30,13 +30,15 @@ const TITLE_SHOWN: usize = 60;
 pub struct ScanImage {
     /// REPO:TAG or REPO@DIGEST, or an upstream image with its host
     image: String,
-    /// List only the findings with at least this severity, and exit with 1 if there are any: low, medium, high or critical
+    /// List only the findings with at least this severity, and exit with 1 if there are any, or with 6 if the scan is
+    /// incomplete or outdated: low, medium, high or critical
     #[arg(long)]
     severity: Option<Severity>,
     /// With --severity: count only the findings that have a fix
     #[arg(long, requires = "severity")]
     fixable: bool,
-    /// Apply the image policy's `vulnerabilities` condition with its exceptions, and exit with 1 if it denies the image
+    /// Apply the image policy's `vulnerabilities` condition with its exceptions, and exit with 1 if it denies the image,
+    /// or with 6 if the scan is incomplete or outdated
     #[arg(long, conflicts_with = "severity")]
     policy: bool,
     /// With --policy: the namespace in which the image will run [default: default]
@@ -74,9 +76,6 @@ impl ScanImage {
         let (Outcome { scan, policy }, selected) = (&outcome, self.select(&outcome));
         let printed = self.common.print(&outcome, |_| format_scan(scan, &selected));
         let warn = |text: &str| note(&format_args!("warning: {}", escape(text)));
-        if !scan.summary.caveats().is_empty() {
-            warn(&format!("vulnerabilities may be missing: {}", scan.summary.caveats().join(", ")));
-        }
         let denial = match (policy, self.severity) {
             (Some(decision), _) => {
                 if !decision.has_condition {
@@ -95,10 +94,15 @@ impl ScanImage {
             }
             (None, _) => None,
         };
-        match denial {
-            Some(why) => Err(Failure::Failed(why).after(printed)),
-            None => Failure::if_stale(scan.stale || policy.as_ref().is_some_and(|it| it.stale), printed),
+        if let Some(why) = denial {
+            return Err(Failure::Failed(why).after(printed));
         }
+        let is_gate = self.severity.is_some() || policy.as_ref().is_some_and(|it| it.has_condition);
+        let caveats = scan.summary.caveats();
+        let doubt = (is_gate && !caveats.is_empty())
+            .then(|| format!("vulnerabilities may be missing: {}", caveats.join(", ")));
+        let is_stale = scan.stale || policy.as_ref().is_some_and(|it| it.stale);
+        Failure::if_inconclusive(doubt, Failure::if_stale(is_stale, printed))
     }
 
     /// Returns the findings that the table lists: all that cause exit code 1, or all if none can.

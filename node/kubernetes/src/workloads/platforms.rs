@@ -1,21 +1,13 @@
 //! Determines the platforms on which a workload may run.
-//!
-//! Only the assigned node and the constraints on the OS and the architecture count. Other labels and taints are
-//! ignored, which can add a platform but never omits one.
 
 use std::collections::{BTreeSet, HashMap};
 
 use kube::api::DynamicObject;
 use serde_json::Value;
 use trow_api_admin::types::platform::Platform;
+use trow_api_oci::workloads::placement::{self, LABELS};
 
-use super::images::{items, specs};
-
-/// The labels of the two parts of a platform, each with its deprecated name.
-const LABELS: [[&str; 2]; 2] =
-    [["kubernetes.io/os", "beta.kubernetes.io/os"], ["kubernetes.io/arch", "beta.kubernetes.io/arch"]];
-const AFFINITY: &str =
-    "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
+use super::images::specs;
 
 /// An OS and an architecture.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,16 +23,7 @@ pub(super) struct Nodes {
 /// Where a Pod runs or may run.
 pub(super) struct Placement {
     node: Option<String>,
-    /// One term must have all its conditions met. If there are none, any platform is allowed.
-    terms: Vec<Vec<Condition>>,
-}
-
-/// A condition on one part of a platform.
-#[derive(Clone)]
-struct Condition {
-    part: usize,
-    values: Vec<String>,
-    is_negated: bool,
+    allowed: placement::Placement,
 }
 
 impl NodePlatform {
@@ -73,21 +56,10 @@ impl Nodes {
 impl Placement {
     pub(super) fn of(object: &Value) -> Placement {
         let spec = specs(object).last().unwrap_or(&Value::Null);
-        let selected: Vec<Condition> = (spec["nodeSelector"].as_object().into_iter().flatten())
-            .filter_map(|(key, value)| Condition::new(key, "In", [value].into_iter()))
-            .collect();
-        let term = |term: &Value| {
-            let required = items(&term["matchExpressions"]).filter_map(|it| {
-                Condition::new(it["key"].as_str()?, it["operator"].as_str()?, items(&it["values"]))
-            });
-            required.chain(selected.iter().cloned()).collect()
-        };
-        let mut terms: Vec<Vec<Condition>> =
-            spec.pointer(AFFINITY).into_iter().flat_map(items).map(term).collect();
-        if terms.is_empty() && !selected.is_empty() {
-            terms.push(selected);
+        Placement {
+            node: spec["nodeName"].as_str().map(str::to_owned),
+            allowed: placement::Placement::of(spec),
         }
-        Placement { node: spec["nodeName"].as_str().map(str::to_owned), terms }
     }
 
     /// Returns the platforms, as `os/architecture`.
@@ -101,27 +73,14 @@ impl Placement {
             return existing;
         }
         // A node pool may scale up from zero. Workloads for Windows, however, are often installed without any.
-        let architectures = self.terms.iter().flatten().filter(|it| it.part == 1).flat_map(|it| &it.values);
+        let architectures = self.allowed.architectures();
         let on_linux =
             architectures.map(|architecture| NodePlatform(["linux".to_owned(), architecture.clone()]));
         on_linux.filter(|it| self.allows(it)).map(|it| name(&it)).collect()
     }
 
-    fn allows(&self, platform: &NodePlatform) -> bool {
-        let is_met = |it: &Condition| it.values.contains(&platform.0[it.part]) != it.is_negated;
-        self.terms.is_empty() || self.terms.iter().any(|term| term.iter().all(is_met))
-    }
-}
-
-impl Condition {
-    fn new<'v>(label: &str, operator: &str, values: impl Iterator<Item = &'v Value>) -> Option<Condition> {
-        let part = LABELS.iter().position(|names| names.contains(&label))?;
-        let values = values.filter_map(Value::as_str).map(str::to_owned).collect();
-        matches!(operator, "In" | "NotIn").then(|| Condition {
-            part,
-            values,
-            is_negated: operator == "NotIn",
-        })
+    fn allows(&self, NodePlatform([os, architecture]): &NodePlatform) -> bool {
+        self.allowed.allows(os, architecture)
     }
 }
 

@@ -3,6 +3,7 @@
 use futures::future::{try_join, try_join_all};
 use trow_api_spec::image::attachment::{Subject, cosign_tags};
 use trow_raft_consensus::blocking;
+use trow_raft_state::DeletionBatches;
 use trow_raft_types::replication::QueueCause;
 use trow_raft_types::{Digest, Reference};
 
@@ -61,14 +62,18 @@ impl Job<'_> {
         let repo = self.repo;
         let Some(with_subject) = repo.deletion(&Reference::Digest(subject))? else { return Ok(()) };
         let (view, record, name) = (repo.view(), repo.rule.record()?, repo.local.clone());
-        for (reference, seen) in blocking(move || view.seen_in(&record, &name)).await? {
+        let all = blocking(move || view.seen_in(&record, &name)).await?;
+        let manifests = all.iter().filter(|(reference, _)| matches!(reference, Reference::Digest(_)));
+        let batches: DeletionBatches =
+            manifests.filter_map(|(_, seen)| Some(seen.deletion.as_ref()?.index)).collect();
+        for (reference, seen) in all {
             let is_attached = match &reference {
                 Reference::Tag(tag) => {
                     Subject::of_tag(tag, &seen.digest).is_some_and(|of| of.matches(&subject))
                 }
                 Reference::Digest(_) => seen.subject == Some(subject),
             };
-            if is_attached && seen.deletion.is_some_and(|own| !own.precedes(&with_subject)) {
+            if is_attached && seen.deletion.is_some_and(|own| !batches.precedes(&own, &with_subject)) {
                 self.forget(reference).await?;
             }
         }

@@ -139,7 +139,8 @@ impl Trivy {
     async fn report(&self, job: &Path, cache: &Path) -> Result<Report, ScannerError> {
         let arguments = format!("image --input {LAYOUT} --cache-backend fs {REPORT} {OFFLINE}");
         let output = self.run(job, cache, &arguments, OUTPUT_MAX).await?;
-        let mut report = blocking(move || report::convert(BufReader::new(output))).await?;
+        let converted = blocking(move || report::convert(BufReader::new(output))).await?;
+        let mut report = self.with_coverage(job, cache, converted).await?;
         if job.join(UNKNOWN_OS).exists() && !report.gaps.contains(&Gap::UnknownOs) {
             report.gaps.push(Gap::UnknownOs);
         }

@@ -91,7 +91,7 @@ impl Trivy {
         }
         match kind {
             DatabaseKind::Vulnerabilities => {
-                let report = self.match_sbom(job, &cache, KNOWN_SBOM.as_bytes()).await?;
+                let report = self.match_sbom(job, &cache, KNOWN_SBOM.as_bytes()).await?.report;
                 if !report.findings.iter().any(|finding| finding.has_id(KNOWN_VULNERABILITY)) {
                     return rejected(format!("it lacks {KNOWN_VULNERABILITY}, so it is empty or incomplete"));
                 }

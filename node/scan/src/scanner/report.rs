@@ -2,20 +2,19 @@
 //!
 //! Trivy also succeeds when it understands nothing, so the gaps are derived here from what its report lacks.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io::Read;
 
 use serde::Deserialize;
 use trow_api_policy::vulnerability::{Finding, Gap, Package, Report};
 
+use super::coverage::{self, Origin, Os};
 use super::trivy::unexpected;
 use super::{ScannerError, parse_time};
 
 const SCHEMA_VERSION: u64 = 2;
 /// The kinds of packages that Trivy lists, but for which it has no advisories.
 const UNMATCHED_TYPES: [&str; 2] = ["conda-pkg", "conda-environment"];
-/// The same for operating systems.
-const UNMATCHED_FAMILIES: [&str; 2] = ["bottlerocket", "coreos"];
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -29,16 +28,6 @@ struct TrivyReport {
 struct Metadata {
     #[serde(rename = "OS")]
     os: Option<Os>,
-}
-
-#[derive(Deserialize)]
-struct Os {
-    #[serde(rename = "Family", default)]
-    family: String,
-    #[serde(rename = "Name", default)]
-    release: String,
-    #[serde(rename = "EOSL", default)]
-    is_end_of_life: bool,
 }
 
 /// The operating system, a lock file, a binary, or all installed packages of one language.
@@ -62,6 +51,8 @@ struct TrivyPackage {
     epoch: u64,
     file_path: String,
     identifier: Identifier,
+    #[serde(flatten)]
+    origin: Origin,
 }
 
 #[derive(Default, Deserialize)]
@@ -86,9 +77,18 @@ struct Vulnerability {
     severity: String,
     title: String,
     published_date: Option<String>,
+    description: String,
+    references: Option<Vec<String>>,
 }
 
-pub(super) fn convert(json: impl Read) -> Result<Report, ScannerError> {
+/// A report, and what is needed to complete its gaps.
+pub(super) struct Converted {
+    pub(super) report: Report,
+    /// If no OS package has a finding, the SBOMs that show whether any could have.
+    pub(super) probes: Option<[serde_json::Value; 2]>,
+}
+
+pub(super) fn convert(json: impl Read) -> Result<Converted, ScannerError> {
     let TrivyReport { schema_version, metadata, results } =
         serde_json::from_reader(json).map_err(unexpected)?;
     if schema_version != SCHEMA_VERSION {
@@ -96,10 +96,14 @@ pub(super) fn convert(json: impl Read) -> Result<Report, ScannerError> {
             "its report has schema version {schema_version}, not {SCHEMA_VERSION}"
         )));
     }
-    let (mut report, mut has_os_packages) = (Report::default(), false);
+    let (mut report, mut os_packages, mut has_os_findings) = (Report::default(), BTreeSet::new(), false);
     for Target { target, class, r#type, packages, vulnerabilities } in results.unwrap_or_default() {
         let (is_os, packages) = (class == "os-pkgs", packages.unwrap_or_default());
-        has_os_packages |= is_os && !packages.is_empty();
+        for it in packages.iter().filter(|_| is_os) {
+            let names = [&it.name, &it.src_name].into_iter().filter(|name| !name.is_empty());
+            os_packages.extend(names.map(|name| (name.clone(), it.origin.clone())));
+        }
+        has_os_findings |= is_os && vulnerabilities.as_ref().is_some_and(|all| !all.is_empty());
         report.gaps.extend(UNMATCHED_TYPES.contains(&&*r#type).then_some(Gap::UnsupportedPackages));
         let path = |own: String| if own.is_empty() && !is_os { target.clone() } else { own };
         let source =
@@ -115,6 +119,7 @@ pub(super) fn convert(json: impl Read) -> Result<Report, ScannerError> {
         }));
         report.findings.extend(vulnerabilities.into_iter().flatten().map(|it| {
             Finding {
+                cves: if is_os { it.advisory_cves() } else { Vec::new() },
                 id: it.id,
                 package: Package {
                     source: sources
@@ -134,15 +139,32 @@ pub(super) fn convert(json: impl Read) -> Result<Report, ScannerError> {
             }
         }));
     }
+    let mut probes = None;
     if let Some(os) = metadata.and_then(|metadata| metadata.os) {
-        // Debian testing and derivatives such as Kali have no release number, and then no advisory matches.
-        let is_unnumbered = os.family == "debian" && !os.release.starts_with(|c: char| c.is_ascii_digit());
-        let has_no_advisories = is_unnumbered || UNMATCHED_FAMILIES.contains(&&*os.family);
-        report.gaps.extend((!has_os_packages || has_no_advisories).then_some(Gap::UnknownOs));
+        report.gaps.extend(os_packages.is_empty().then_some(Gap::UnknownOs));
         report.gaps.extend(os.is_end_of_life.then_some(Gap::EndOfLife));
+        probes = (!os_packages.is_empty() && !has_os_findings).then(|| coverage::probes(&os, &os_packages));
     }
     report.normalize().map_err(ScannerError::Input)?;
-    Ok(report)
+    Ok(Converted { report, probes })
+}
+
+impl Vulnerability {
+    /// Returns the CVEs of a distribution's advisory. SUSE names them only in its description or its references. Those
+    /// of a CVE's own entry are about other vulnerabilities.
+    fn advisory_cves(&self) -> Vec<String> {
+        let texts = self.references.iter().flatten().chain([&self.description]);
+        let texts = texts.filter(|_| !self.id.starts_with("CVE-"));
+        texts.flat_map(|text| text.split("CVE-").skip(1).filter_map(cve_at)).collect()
+    }
+}
+
+/// Returns the CVE whose year and number start `text`.
+fn cve_at(text: &str) -> Option<String> {
+    let (year, rest) = text.split_once('-')?;
+    let number = rest.split(|c: char| !c.is_ascii_digit()).next()?;
+    let is_year = year.len() == 4 && year.bytes().all(|byte| byte.is_ascii_digit());
+    (is_year && number.len() >= 4).then(|| format!("CVE-{year}-{number}"))
 }
 
 impl TrivyPackage {
@@ -170,6 +192,7 @@ mod tests {
                 .as_bytes(),
         )
         .unwrap()
+        .report
     }
 
     #[test]
@@ -179,13 +202,7 @@ mod tests {
         for (os, results, gaps) in [
             (debian.clone(), target("os-pkgs", "debian"), vec![]),
             (Value::Null, target("lang-pkgs", "gobinary"), vec![]),
-            (
-                json!({ "Family": "debian", "Name": "trixie/sid" }),
-                target("os-pkgs", "debian"),
-                vec![Gap::UnknownOs],
-            ),
             (Value::Null, Value::Null, vec![Gap::NoPackages]),
-            (json!({ "Family": "coreos" }), target("os-pkgs", "coreos"), vec![Gap::UnknownOs]),
             (debian.clone(), target("lang-pkgs", "jar"), vec![Gap::UnknownOs]),
             (debian, json!([{ "Class": "os-pkgs" }]), vec![Gap::NoPackages, Gap::UnknownOs]),
             (json!({ "EOSL": true }), target("os-pkgs", "debian"), vec![Gap::EndOfLife]),
@@ -213,6 +230,26 @@ mod tests {
         assert_eq!((&*finding.package.path, finding.severity), ("usr/bin/app", Severity::High));
         assert_eq!((finding.published, &finding.fixed_in), (Some(100), &None));
         assert!(finding.has_id("ghsa-X"));
+    }
+
+    #[test]
+    fn only_a_distributions_advisory_lists_the_cves_that_it_mentions() {
+        let many: Vec<String> =
+            (1000..1300).map(|n| format!("https://www.suse.com/security/cve/CVE-2026-{n}/")).collect();
+        for (class, id, count) in
+            [("os-pkgs", "SUSE-SU-1", 301), ("os-pkgs", "CVE-2026-9", 0), ("lang-pkgs", "GHSA-x", 0)]
+        {
+            let description = "- CVE-2025-12345: fixed (bsc#1), with CVE-2026-1000, but not CVE-20-1 or CVE-";
+            let finding = json!({ "VulnerabilityID": id, "Description": description, "References": many });
+            let report = converted(Value::Null, json!([{ "Class": class, "Vulnerabilities": [finding] }]));
+            let finding = &report.findings[0];
+            assert_eq!(finding.cves.len(), count, "{id}");
+            assert_eq!(finding.concerns("cve-2025-12345") && finding.concerns("CVE-2026-1299"), count > 0);
+            assert!(
+                !finding.has_id("CVE-2025-12345"),
+                "an exception for one CVE must not cover the whole advisory"
+            );
+        }
     }
 
     #[test]

@@ -9,10 +9,11 @@ use std::time::Duration;
 use serde::Deserialize;
 use tokio::process::Command;
 use tokio::time::timeout;
-use trow_api_policy::vulnerability::Report;
+use trow_api_policy::vulnerability::{Gap, Report};
 use trow_raft_consensus::blocking;
 
-use super::{ScannerError, WorkDir, report};
+use super::report::{self, Converted};
+use super::{ScannerError, WorkDir};
 
 /// The flags of every scan. Without them, Trivy would download databases and report usage.
 pub(super) const OFFLINE: &str =
@@ -75,7 +76,29 @@ impl Trivy {
     /// # Errors
     /// Fails if Trivy cannot read the SBOM, or if the report is too large.
     pub async fn find_vulnerabilities(&self, job: &Path, sbom: &[u8]) -> Result<Report, ScannerError> {
-        self.match_sbom(job, &self.dir.cache(), sbom).await
+        let cache = self.dir.cache();
+        self.with_coverage(job, &cache, self.match_sbom(job, &cache, sbom).await?).await
+    }
+
+    /// Returns the report, with a gap unless the database has advisories for the image's OS release.
+    pub(super) async fn with_coverage(
+        &self,
+        job: &Path,
+        cache: &Path,
+        Converted { mut report, probes }: Converted,
+    ) -> Result<Report, ScannerError> {
+        let Some(probes) = probes else { return Ok(report) };
+        for probe in probes {
+            match self.match_sbom(job, cache, probe.to_string().as_bytes()).await {
+                Ok(matched) if !matched.report.findings.is_empty() => return Ok(report),
+                Ok(_) => {}
+                Err(error @ ScannerError::Local(..)) => return Err(error),
+                Err(error) => tracing::warn!(cause = error.to_string(), "failed to check database coverage"),
+            }
+        }
+        report.gaps.push(Gap::UnknownOs);
+        report.gaps.sort();
+        Ok(report)
     }
 
     pub(super) async fn match_sbom(
@@ -83,7 +106,7 @@ impl Trivy {
         job: &Path,
         cache: &Path,
         sbom: &[u8],
-    ) -> Result<Report, ScannerError> {
+    ) -> Result<Converted, ScannerError> {
         fs::write(job.join("sbom.json"), sbom).map_err(ScannerError::local("write the SBOM"))?;
         let arguments = format!("sbom sbom.json --cache-backend memory --offline-scan {REPORT} {OFFLINE}");
         let output = self.run(job, cache, &arguments, OUTPUT_MAX).await?;

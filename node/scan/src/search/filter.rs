@@ -92,7 +92,7 @@ impl Filter {
             self.package.as_deref().is_none_or(|part| is_named(part) || is_import_path(part, &it.name))
                 || versioned.iter().any(|&(name, version)| is_named(name) && contains(&it.version, version))
         };
-        let has_id = |it: &Finding| self.id.as_ref().is_none_or(|id| it.has_id(id));
+        let has_id = |it: &Finding| self.id.as_ref().is_none_or(|id| it.concerns(id));
         let is_wanted = |it: &&Finding| match self.is_either {
             true => has_id(it) || has_name(&it.package),
             false => has_id(it) && has_name(&it.package),

@@ -42,6 +42,18 @@ async fn every_running_image_that_the_registry_lacks_is_counted_and_named() {
 }
 
 #[tokio::test]
+async fn an_interrupted_list_keeps_its_workloads_and_is_current_again_after_the_next_update() {
+    use trow_api_oci::workloads::{interrupt, is_interrupted, running};
+    let node = Node::start().await;
+    node.add_workload("Pod shop/a", "example.com/a:1", None, &[]).await;
+    interrupt(&node.metadata).await.unwrap();
+    assert!(is_interrupted(&node.metadata.local()).unwrap());
+    assert_eq!(running(&node.metadata.local()).unwrap().len(), 1);
+    node.change_workloads(|_| ()).await;
+    assert!(!is_interrupted(&node.metadata.local()).unwrap());
+}
+
+#[tokio::test]
 async fn rollback_targets_and_earlier_digests_of_a_tag_are_not_running() {
     let node = Node::start().await;
     node.scanned(node.put("a/app:1", &image("old")).await, &["CVE-1"]).await;

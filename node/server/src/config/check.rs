@@ -294,7 +294,7 @@ pub(super) fn names(config: &Config, r: &mut Reader) {
         let why = "requires webhook.client_ca, which enables client certificate verification";
         r.problem("webhook.client_names", why);
     }
-    if webhook.max_staleness.is_zero() {
+    if webhook.max_staleness.is_some_and(|limit| limit.is_zero()) {
         r.problem("webhook.max_staleness", "must be more than 0s, or Pods are denied during every election");
     }
 }

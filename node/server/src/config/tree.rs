@@ -112,8 +112,10 @@ pub struct Webhook {
     pub client_ca: Option<PathBuf>,
     /// The allowed names in client certificates. If empty, any name is allowed.
     pub client_names: Vec<String>,
-    /// How long the webhook may use a policy that no quorum has confirmed.
-    pub max_staleness: Duration,
+    /// How long the webhook may use a policy that no quorum has confirmed, if that is limited.
+    pub max_staleness: Option<Duration>,
+    /// Whether the operator has registered the mutating webhook.
+    pub mutation_registered: bool,
 }
 
 /// The cluster, and this node's membership.
@@ -256,7 +258,8 @@ impl Config {
             tls: tls(r, TlsListener::Webhook),
             client_ca: r.optional("webhook.client_ca"),
             client_names: r.or("webhook.client_names", Vec::new()),
-            max_staleness: r.or("webhook.max_staleness", 5 * MINUTE),
+            max_staleness: r.optional("webhook.max_staleness"),
+            mutation_registered: r.or("webhook.mutation_registered", false),
         };
         let kubernetes = trow_kubernetes::Settings {
             statefulset: r.or("kubernetes.statefulset", String::new()),

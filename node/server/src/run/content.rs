@@ -8,7 +8,7 @@ use trow_admin::StatsCollector;
 use trow_admin::recovery::survivors::QuorumRecovery;
 use trow_admin::recovery::{ClusterReplacer, RecoveryTransport};
 use trow_admin::trust_roots::TrustRoots;
-use trow_api_admission::{Explainer, Namespaces, SeenImages};
+use trow_api_admission::{Explainer, Namespaces, Pinning, Registration, SeenImages};
 use trow_api_oci::ManifestCache;
 use trow_api_oci::imports::WithImports;
 use trow_api_oci::upstreams::Upstreams;
@@ -197,7 +197,7 @@ pub(super) fn build(
             Arc::new(blobs.clone()),
             upstreams,
             replication.migrations(),
-            (namespaces.clone(), Arc::new(scans.clone())),
+            (namespaces.clone(), Arc::new(scans.clone()), pinning(config, cluster)),
             &config.server.hostnames,
             &registries.prefixes(),
         )
@@ -330,4 +330,15 @@ pub(super) fn with_imports(
     cache: impl Upstreams,
 ) -> Arc<dyn Upstreams> {
     Arc::new(WithImports::new(metadata.clone(), Arc::new(blobs.clone()), Arc::new(cache)))
+}
+
+/// Returns what decides about a Pod that was not pinned.
+pub(super) fn pinning(config: &Config, cluster: &Cluster) -> Pinning {
+    let registration = match (config.webhook.listen, &config.kubernetes.webhooks) {
+        (None, _) => Registration::NoWebhook,
+        _ if config.webhook.mutation_registered => Registration::Confirmed,
+        (_, Some(_)) => Registration::Managed,
+        (_, None) => Registration::Manual,
+    };
+    Pinning { rules: cluster.rules.clone(), registration }
 }

@@ -78,6 +78,8 @@ pub(super) fn start(
         let ca_bundle = Box::new(move |view: &View| ca_bundle(&trust, certificate.as_deref(), view));
         let sources = WebhookSources { file, ca_bundle, is_open };
         tasks.spawn(WebhookConfigurations(kubernetes.clone()).run(metadata.clone(), sources, enforcement));
+    } else if config.webhook.listen.is_none() {
+        tasks.spawn(WebhookConfigurations(kubernetes.clone()).clear_leftovers(metadata.clone()));
     }
 }
 

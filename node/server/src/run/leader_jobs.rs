@@ -44,10 +44,9 @@ pub(super) async fn run(
     );
 }
 
-/// The records are left as they are while the list is not current.
 async fn record_workloads(metadata: &Metadata, watch: Option<Arc<WorkloadWatch>>) -> Result<(), UpdateError> {
     match blocking(move || watch.map(|watch| watch.listing())).await {
-        Some(None) => Ok(()),
+        Some(None) => workloads::interrupt(metadata).await,
         listing => workloads::update(metadata, listing.flatten()).await,
     }
 }

@@ -20,7 +20,7 @@ use trow_raft_consensus::Metadata;
 
 use super::clients::BACKLOG;
 use super::cluster::Cluster;
-use super::content::{Content, with_imports};
+use super::content::{Content, pinning, with_imports};
 use super::disk::OnDisk;
 use super::health::ApiMetrics;
 use super::ready;
@@ -83,6 +83,7 @@ pub(super) fn router(
         hostnames: config.server.hostnames.clone(),
         prefixes,
         max_staleness: config.webhook.max_staleness,
+        pinning: pinning(config, cluster),
         requests: metrics.requests.clone(),
         metrics: metrics.admission.clone(),
         audit_log: cluster.audit.clone(),

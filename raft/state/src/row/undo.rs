@@ -1,5 +1,7 @@
 //! Rows for deleted manifests and previous tag targets, which can be restored.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use prost::Message as _;
 
@@ -19,14 +21,28 @@ pub struct ChangeInfo {
     pub by: String,
 }
 
-impl ChangeInfo {
-    /// The time within which two deletions by the same user count as one operation, such as deleting a repository.
-    const SAME_OPERATION_MS: u64 = 60_000;
+/// The log entries that deleted several manifests of a repository. It is collected from each deletion's log index.
+#[derive(Debug)]
+pub struct DeletionBatches(BTreeSet<u64>);
 
-    /// Returns whether this change came before `later`, and not as part of the same operation.
-    pub fn precedes(&self, later: &ChangeInfo) -> bool {
-        let is_separate = self.by != later.by || later.at.saturating_sub(self.at) > Self::SAME_OPERATION_MS;
-        self.index < later.index && is_separate
+impl FromIterator<u64> for DeletionBatches {
+    fn from_iter<I: IntoIterator<Item = u64>>(indexes: I) -> DeletionBatches {
+        let mut seen = BTreeSet::new();
+        DeletionBatches(indexes.into_iter().filter(|index| !seen.insert(*index)).collect())
+    }
+}
+
+impl DeletionBatches {
+    /// The maximum time between two batches of one request, in milliseconds.
+    const GAP_MAX: u64 = 60_000;
+
+    /// Returns whether `own` came before `later`, and from another request. A request that names a manifest or a tag
+    /// deletes nothing else, so only a batch can be continued by a later entry.
+    pub fn precedes(&self, own: &ChangeInfo, later: &ChangeInfo) -> bool {
+        let is_continued = self.0.contains(&own.index)
+            && own.by == later.by
+            && later.at.saturating_sub(own.at) <= Self::GAP_MAX;
+        own.index < later.index && !is_continued
     }
 }
 

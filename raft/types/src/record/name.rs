@@ -34,6 +34,7 @@ record_names! {
     FinishedRule = "finished-rule",
     LoginsEnded = "logins-ended",
     MirrorSecret = "mirror-secret",
+    MutatingWebhook = "mutating-webhook",
     Owner = "owner",
     PrivateUpstream = "private-upstream",
     PrunedSecret = "pruned-secret",
@@ -85,8 +86,8 @@ impl RecordName {
             R::DisabledSecret | R::PrunedSecret | R::Owner | R::Release | R::ReleaseKept | R::ReleaseTag => Sharing::Merged,
             // Only the site that issued a session or holds a refresh token can use it.
             R::LoginsEnded | R::SsoEarlier | R::SsoRefresh | R::SsoStatus
-            // Each site has its own Kubernetes nodes.
-            | R::MirrorSecret
+            // Each site has its own Kubernetes cluster.
+            | R::MirrorSecret | R::MutatingWebhook
             // These describe the workloads of this site's Kubernetes cluster.
             | R::CacheInUse | R::ReleaseWorkloads | R::WorkloadImage | R::WorkloadList
             // Each site has its own cache and scans.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use trow_api_policy::vulnerability::{Counts, Package, Severity};
 use trow_raft_types::{Digest, RepoName, Tag, clock};
 
-use super::{ScanSummary, database_age};
+use super::{DATABASE_STALE, ScanSummary, database_age};
 use crate::text::pluralize;
 use crate::types::images::InUseTracking;
 
@@ -318,6 +318,22 @@ impl Coverage {
         all
     }
 
+    /// Returns why the search must not be taken for an all-clear, if it could be. `only_running` is its `running`.
+    pub fn why_inconclusive(&self, only_running: bool) -> Option<String> {
+        if only_running && self.running == Some(InUseTracking::Stale) {
+            return Some("the list of running images is outdated: see `trow cluster status`".to_owned());
+        }
+        let unchecked = self.unscanned + self.with_gaps + if only_running { self.hidden_running } else { 0 };
+        let is_stale = self.database.is_some_and(|date| clock::now().saturating_sub(date) > DATABASE_STALE);
+        let why = match unchecked {
+            _ if self.matches > 0 => return None,
+            0 if is_stale => "results are from an outdated database: see `trow scan status`".to_owned(),
+            0 => return None,
+            _ => format!("{} could not be searched in full", pluralize(unchecked, "image")),
+        };
+        Some(format!("nothing matches, but {why}"))
+    }
+
     fn totals(&self, only_running: bool) -> String {
         let all = pluralize(self.images, if only_running { "running image" } else { "image" });
         let mut text = format!("Searched {} of {all}", self.searched);
@@ -379,6 +395,38 @@ impl Coverage {
                 "No name of a package, a source package or its file contains {package:?}. {unlisted}"
             )),
             (None, None) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_is_an_all_clear_only_if_it_covered_everything_with_current_data() {
+        let all = Coverage {
+            database: Some(clock::now()),
+            running: Some(InUseTracking::Fresh),
+            ..Coverage::default()
+        };
+        let outdated = Some(InUseTracking::Stale);
+        for (coverage, only_running, says) in [
+            (all.clone(), true, None),
+            (Coverage { running: outdated, ..all.clone() }, false, None),
+            (Coverage { running: outdated, matches: 1, ..all.clone() }, true, Some("list of running images")),
+            (
+                Coverage { database: Some(clock::now() - 2 * DATABASE_STALE), ..all.clone() },
+                false,
+                Some("database"),
+            ),
+            (Coverage { with_gaps: 1, unscanned: 1, ..all.clone() }, false, Some("2 images")),
+            (Coverage { hidden_running: 1, ..all.clone() }, true, Some("1 image")),
+            (Coverage { with_gaps: 1, matches: 1, ..all }, false, None),
+        ] {
+            let why = coverage.why_inconclusive(only_running);
+            assert_eq!(why.is_some(), says.is_some(), "{coverage:?}");
+            assert!(why.iter().zip(says).all(|(why, says)| why.contains(says)), "{why:?}");
         }
     }
 }

@@ -1,4 +1,6 @@
 //! Finds the attachments that were deleted on purpose. They are restored only if they are named.
+//!
+//! An attachment is revoked if it was deleted before its subject, unless one request deleted both.
 
 use std::collections::BTreeSet;
 
@@ -14,14 +16,14 @@ pub(super) fn reference((tag, digest): &Attachment) -> Reference {
     tag.clone().map_or(Reference::Digest(*digest), Reference::Tag)
 }
 
-/// Returns whether an attachment was deleted before `later`, and not as part of the same operation.
+/// Returns whether another request deleted an attachment before `later`.
 pub(super) fn was_deleted_before(
     view: &View,
-    repo: &RepoName,
+    (repo, deleted): (&RepoName, &Deleted),
     attachment: &Attachment,
     later: &ChangeInfo,
 ) -> Result<bool, StateError> {
-    Ok(deletion(view, repo, attachment)?.is_some_and(|own| own.precedes(later)))
+    Ok(deletion(view, repo, attachment)?.is_some_and(|own| deleted.batches.precedes(&own, later)))
 }
 
 /// Returns the revoked attachments of a whole repository.
@@ -40,7 +42,7 @@ pub(super) fn in_repository(
         for attachment in attachments {
             let Some(own) = deletion(view, repo, attachment)? else { continue };
             let is_revoked = match &with_subject {
-                Some(subject) => own.precedes(&subject.change),
+                Some(subject) => deleted.batches.precedes(&own, &subject.change),
                 None if subject.is_in(view, repo)? => true,
                 // The subject is elsewhere, and this repository was not deleted as a whole.
                 None if oldest_remaining < own.index && subject.exists(view)? => true,
@@ -48,7 +50,7 @@ pub(super) fn in_repository(
                     if latest.is_none() {
                         latest = latest_deletion(view, repo, deleted)?;
                     }
-                    latest.as_ref().is_some_and(|latest| own.precedes(latest))
+                    latest.as_ref().is_some_and(|latest| deleted.batches.precedes(&own, latest))
                 }
             };
             revoked.extend(is_revoked.then(|| reference(attachment)));

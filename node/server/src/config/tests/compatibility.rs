@@ -9,7 +9,8 @@ const OLD_SAMPLE: &str = include_str!("../../../../tests/fixtures/5c595833/trow.
 #[test]
 fn the_sample_of_5c595833_differs_from_the_current_one_only_in_the_changed_defaults() {
     let changed = [("TROW_SERVER_SHUTDOWN_TIMEOUT", "10m"), ("TROW_CLUSTER_ROLLBACK_WINDOW", "24h")];
-    assert_eq!(load(OLD_SAMPLE, &changed, vec![]).unwrap(), load(SAMPLE, &[], vec![]).unwrap());
+    let without_default = [("TROW_WEBHOOK_MAX_STALENESS", "5m")];
+    assert_eq!(load(OLD_SAMPLE, &changed, vec![]).unwrap(), load(SAMPLE, &without_default, vec![]).unwrap());
 }
 
 #[test]
