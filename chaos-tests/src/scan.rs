@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use trow_raft_types::{Digest, clock};
 
 pub use artifact::Artifact;
-pub use database::{Advisory, DATABASE, JAVA_DATABASE, LOG4SHELL, MENTIONED_CVE, OPENSSL};
+pub use database::{Advisory, DATABASE, FIXED_OPENSSL, JAVA_DATABASE, LOG4SHELL, MENTIONED_CVE, OPENSSL};
 
 use crate::client::Client;
 use crate::process::Node;

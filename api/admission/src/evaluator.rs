@@ -21,9 +21,9 @@ use trow_raft_types::command::SAFE_DEFAULTS_LEVEL;
 
 use crate::admitted::AdmittedImage;
 use crate::current_policy::ActivePolicy;
-use crate::facts::{FactSources, look_up, reference};
+use crate::facts::{FactSources, reference};
 use crate::image_names::{ImageNameResolver, ResolvedImage};
-use crate::images::{ObjectKind, PodImage, ReviewedObject};
+use crate::images::{PodImage, ReviewedObject};
 use crate::mutate::{has_minimum, mirror_pins};
 use crate::pinning::{Pinning, mutates, pins};
 use crate::signature::Purpose;
@@ -174,31 +174,40 @@ impl ImageEvaluator {
         }
     }
 
-    /// Returns an upstream image with the digest that mutation will add, if a minimum release age affects that digest.
+    /// Returns an upstream image with the digest that mutation will add, which a pull of its tag may not get.
     pub(super) async fn as_pinned(
         &self,
         context: ReviewContext<'_>,
         image: &ResolvedImage,
     ) -> Option<ResolvedImage> {
-        if context.object.kind != ObjectKind::Template || image.name.digest.is_some() {
+        if context.object.kind.is_pod() || image.name.digest.is_some() {
             return None;
         }
-        let name =
-            ImageName { digest: Some(self.digest_by_age(context, image).await?), ..image.name.clone() };
+        let name = ImageName {
+            digest: Some(self.digest_after_mutation(context, image).await?),
+            ..image.name.clone()
+        };
         Some(ResolvedImage { name, ..image.clone() })
     }
 
-    /// Returns the digest that mutation adds to the image's tag, if a minimum release age affects it.
-    async fn digest_by_age(&self, context: ReviewContext<'_>, image: &ResolvedImage) -> Option<Digest> {
+    /// Returns the digest that mutation adds to an upstream image's tag, if it adds one.
+    async fn digest_after_mutation(
+        &self,
+        context: ReviewContext<'_>,
+        image: &ResolvedImage,
+    ) -> Option<Digest> {
         let policy = &context.active.policy;
-        let applies = has_minimum(context, image)
+        let applies = matches!(image.repository, Some(Repository::Upstream(_)))
             && context.scope.possible().any(|section| mutates(section, image))
             && (policy.mutate().tag_to_digest
                 || context.scope.possible().any(|section| pins(section, image))
-                || mirror_pins(self, context, image).await);
-        let digest =
-            self.sources.pinned_digest(image, policy, (context.namespace, context.scope), context.deadline);
-        if let Fact::Known(digest) = look_up(applies, context.deadline, digest).await { digest } else { None }
+                || has_minimum(context, image) && mirror_pins(self, context, image).await);
+        if !applies || Instant::now() >= context.deadline {
+            return None;
+        }
+        let pin =
+            self.sources.pin(image, policy, (context.namespace, context.scope), context.deadline).boxed();
+        Some(pin.await?.digest)
     }
 
     /// Lets `resolves` accept the digest that mutation adds in this namespace, even if pulls of the tag get another.
@@ -208,7 +217,7 @@ impl ImageEvaluator {
         {
             let by_tag =
                 ResolvedImage { name: ImageName { digest: None, ..image.name.clone() }, ..image.clone() };
-            if self.digest_by_age(context, &by_tag).await == Some(written) {
+            if self.digest_after_mutation(context, &by_tag).await == Some(written) {
                 facts.digest = Fact::Known(Some(written));
             }
         }

@@ -83,7 +83,7 @@ pub(super) enum ToEvaluate {
     Images { object: ReviewedObject, images: Vec<PodImage> },
 }
 
-/// The properties of an object that matter for all its images. The default is a template that may run anywhere.
+/// The properties of an object that matter for all its images. The default is a future Pod that may run anywhere.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ReviewedObject {
     pub(super) kind: ObjectKind,
@@ -93,13 +93,22 @@ pub(super) struct ReviewedObject {
 /// What an object is to the kubelet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum ObjectKind {
-    /// An object from which a controller creates Pods.
+    /// A Pod that mutation has not seen yet, as in an explanation.
     #[default]
+    FuturePod,
+    /// An object from which a controller creates Pods.
     Template,
     /// A Pod. Validation sees it after mutation.
     Pod,
     /// The reflection of a static Pod, which its kubelet runs whatever the review decides.
     MirrorPod,
+}
+
+impl ObjectKind {
+    /// Returns whether the object's image references are the ones that a kubelet pulls.
+    pub(super) fn is_pod(self) -> bool {
+        matches!(self, ObjectKind::Pod | ObjectKind::MirrorPod)
+    }
 }
 
 /// Returns the images in `request` that need evaluation.

@@ -18,40 +18,50 @@ use trow_api_policy::image_policy::{DecidedBy, EffectivePolicy, Fact, Mutate};
 use trow_api_spec::{Host, ImageName, Repository, UpstreamName};
 
 use crate::evaluator::{IMAGE_CONCURRENCY, ImageEvaluator, ReviewContext, decide_by_names};
-use crate::facts::look_up;
 use crate::image_names::ResolvedImage;
 use crate::images::{self, PodImage};
 use crate::pinning::{mutates, pins};
+use crate::response::AdmissionResponse;
 use crate::review::AdmissionRequest;
 
 /// The annotation that stores the original image references, as a JSON object keyed by container.
 pub const ORIGINAL_IMAGES: &str = "trow.io/original-images";
 
-/// Returns the JSON Patch operations that rewrite `images` in the Pod, or an empty list if nothing changes.
+/// Returns the response that rewrites `images` in the Pod. Its patch is empty if nothing changes.
 pub(super) async fn patch(
     judge: &ImageEvaluator,
     context: ReviewContext<'_>,
     mutate: &Mutate,
     request: &AdmissionRequest,
     images: &[PodImage],
-) -> Vec<Value> {
+) -> AdmissionResponse {
     let pod = &request.object;
     let annotations = pod.pointer("/metadata/annotations");
     if *mutate == Mutate::default() && !context.active.policy.pins_digests() {
-        return Vec::new();
+        return AdmissionResponse::default();
     }
     let running = images_by_location(&request.old_object);
     // Iterate by index: the compiler does not accept a closure over the references here.
     let rewritings = (0..images.len())
         .map(|at| rewrite(judge, context, mutate, &images[at], running.get(&images[at].location())));
-    let rewritten: Vec<Option<String>> = stream::iter(rewritings).buffered(IMAGE_CONCURRENCY).collect().await;
+    let rewritten: Vec<Option<Rewritten>> =
+        stream::iter(rewritings).buffered(IMAGE_CONCURRENCY).collect().await;
     let rewritten = images.iter().zip(rewritten).filter_map(|(named, image)| Some((named, image?)));
-    let rewritten: Vec<(&PodImage, String)> =
-        rewritten.filter(|(named, image)| named.image != *image).collect();
-    let replace = |(named, image): &(&PodImage, String)| json!({ "op": "replace", "path": named.pointer, "value": image });
+    let rewritten: Vec<(&PodImage, Rewritten)> =
+        rewritten.filter(|(named, new)| named.image != new.image).collect();
+    let warnings = rewritten
+        .iter()
+        .filter_map(|(named, new)| Some(format!("image {:?}: {}", named.image, new.warning?)));
+    let replace = |(named, new): &(&PodImage, Rewritten)| json!({ "op": "replace", "path": named.pointer, "value": new.image });
     let mut operations: Vec<Value> = rewritten.iter().map(replace).collect();
     operations.extend(annotate(judge, context, pod, annotations, rewritten.iter().map(|(named, _)| *named)));
-    operations
+    AdmissionResponse { patch: operations, warnings: warnings.collect(), ..AdmissionResponse::default() }
+}
+
+/// A new image reference.
+struct Rewritten {
+    image: String,
+    warning: Option<&'static str>,
 }
 
 /// Returns the rewritten image reference, or `None` if it is unchanged. `running` is the reference before an update.
@@ -61,7 +71,7 @@ async fn rewrite(
     mutate: &Mutate,
     image: &PodImage,
     running: Option<&String>,
-) -> Option<String> {
+) -> Option<Rewritten> {
     let (written, resolved) = judge.names.parse(&image.image, context.other_hosts).ok()?;
     let sections = || context.scope.possible();
     let is_mutated = !image.is_preloaded && sections().all(|policy| mutates(policy, &resolved));
@@ -79,31 +89,24 @@ async fn rewrite(
     if let Some(running) =
         running.filter(|running| is_possible_rewrite(judge, context, &image.image, running))
     {
-        return Some(running.clone());
+        return Some(Rewritten { image: running.clone(), warning: None });
     }
     if !judge.may_run(context, &resolved) {
         return None;
     }
     let pin = pin || (may_pin && mirror_pins(judge, context, &resolved).await);
-    // If the mirror does not have the image, rewriting would break a Pod that starts without it.
-    let digest = match pin {
-        true => {
-            let digest = judge.sources.pinned_digest(
-                &resolved,
-                &context.active.policy,
-                (context.namespace, context.scope),
-                context.deadline,
-            );
-            look_up(true, context.deadline, digest).await
-        }
-        false => judge.sources.pull_digest(&resolved, context.deadline).await,
-    };
-    let Fact::Known(Some(digest)) = digest else { return None };
     let mut image = moved.unwrap_or(written);
-    if pin {
-        image.digest = Some(digest);
+    if !pin {
+        // If the mirror does not have the image, rewriting would break a Pod that starts without it.
+        let Fact::Known(Some(_)) = judge.sources.pull_digest(&resolved, context.deadline).await else {
+            return None;
+        };
+        return Some(Rewritten { image: image.to_string(), warning: None });
     }
-    Some(image.to_string())
+    let tenant = (context.namespace, context.scope);
+    let pin = judge.sources.pin(&resolved, &context.active.policy, tenant, context.deadline).await?;
+    image.digest = Some(pin.digest);
+    Some(Rewritten { image: image.to_string(), warning: pin.warning })
 }
 
 /// Returns whether the image is from an upstream registry, and has a minimum release age in some namespace.

@@ -42,7 +42,7 @@ impl AssumedFacts {
         };
         let digest = self.resolves.then(|| image.digest.unwrap_or_else(|| Digest::sha256(b"")));
         let outcome = match self.vulnerabilities {
-            true => ScanOutcome::Scanned { reports: Vec::new(), gaps: Vec::new() },
+            true => ScanOutcome::Scanned { reports: Vec::new(), gaps: Vec::new(), unscanned: None },
             false => ScanOutcome::NotScanned("the image has not been scanned for vulnerabilities".to_owned()),
         };
         let unseen = ReleaseAge::unseen(image.digest.unwrap_or_else(|| Digest::sha256(b"")));

@@ -103,18 +103,20 @@ impl ImageEvaluator {
         let Some(check) = self.movable_tag(policy, image) else { return admitted };
         let is_switched_off = !mutates(policy, image);
         // A template's Pods are pinned later, and so are all Pods once the policy is enforced.
-        let is_pinned_later = !is_switched_off && (kind == ObjectKind::Template || !policy.is_enforced());
+        let is_pinned_later = !is_switched_off && (!kind.is_pod() || !policy.is_enforced());
         if is_pinned_later || kind == ObjectKind::MirrorPod {
             return admitted;
         }
         let is_registered = self.is_mutation_registered();
         let cause = match (is_switched_off, is_registered) {
             (true, _) => SWITCHED_OFF,
-            (false, true) => "the mutating webhook did not pin it",
+            (false, true) => {
+                "the mutating webhook did not pin it: retry, or check the events of Trow's StatefulSet"
+            }
             (false, false) => "no mutating webhook is known to be registered",
         };
         if check == MovableTag::Checked {
-            admitted.warnings.push(format!("{MAY_MOVE}, because {cause}: name a digest"));
+            admitted.warnings.push(format!("{MAY_MOVE}, because the Pod has no digest and {cause}"));
             return admitted;
         }
         let why = format!("a Pod that must be signed needs a digest or an immutable tag, and {cause}");

@@ -87,9 +87,10 @@ impl Reviewer {
             let context = context(review, active, &scope, &other_hosts, &admitted, until);
             let section =
                 if mutation == Mutation::Full { active.policy.mutate() } else { &Mutate::default() };
-            let patch = mutate::patch(&self.evaluator, context, section, review.request, review.images).await;
-            if !patch.is_empty() {
-                return Ok(AdmissionResponse { patch, ..AdmissionResponse::default() });
+            let response =
+                mutate::patch(&self.evaluator, context, section, review.request, review.images).await;
+            if !response.patch.is_empty() {
+                return Ok(response);
             }
         }
         Ok(AdmissionResponse::default())

@@ -11,7 +11,6 @@ use crate::decisions::truncate_for_log;
 use crate::evaluator::{ImageEvaluator, ReviewContext};
 use crate::facts::look_up;
 use crate::image_names::ResolvedImage;
-use crate::images::ObjectKind;
 use crate::signature::Purpose;
 
 const ONLY_REPLACEMENTS: &str =
@@ -92,13 +91,10 @@ impl ImageEvaluator {
             return Ok(());
         }
         if !active.policy.vulnerability_controllers().iter().any(|name| name == user) {
-            return Err((object.kind != ObjectKind::Template && user.starts_with("system:serviceaccount:"))
-                .then(|| {
-                    let user = truncate_for_log(user);
-                    format!(
-                        "if {user} is an operator that replaces its Pods, add it to vulnerabilityControllers"
-                    )
-                }));
+            return Err((object.kind.is_pod() && user.starts_with("system:serviceaccount:")).then(|| {
+                let user = truncate_for_log(user);
+                format!("if {user} is an operator that replaces its Pods, add it to vulnerabilityControllers")
+            }));
         }
         // Its custom resources are not reviewed, so they could name any image.
         let has_run = async {

@@ -11,5 +11,6 @@ mod signers;
 pub mod verifier;
 
 pub use search::KeylessSignature;
+pub(crate) use signers::is_verified_without_signature;
 pub use signers::verified_signers;
 pub use verifier::{Purpose, Verifier};

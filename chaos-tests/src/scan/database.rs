@@ -53,6 +53,10 @@ pub const OPENSSL: Advisory = Advisory {
     versions: r#"{"FixedVersion": "3.0.99-1"}"#,
 };
 
+/// Like [`OPENSSL`], but the image has the fix. A database with it covers Debian 12.
+pub const FIXED_OPENSSL: Advisory =
+    Advisory { id: "CVE-2099-0002", versions: r#"{"FixedVersion": "3.0.1-1"}"#, ..OPENSSL };
+
 /// The invented CVE that the description of every advisory mentions.
 pub const MENTIONED_CVE: &str = "CVE-2099-7777";
 

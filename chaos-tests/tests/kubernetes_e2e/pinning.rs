@@ -8,6 +8,7 @@ use chaos_tests::tool::Tool;
 use chaos_tests::wait::until;
 use chaos_tests::{require, timing};
 use serde_json::{Value, json};
+use trow_raft_types::Digest;
 
 const WAIT_LIMIT: Duration = Duration::from_secs(120);
 const IMAGE: &str = "trow.internal/acme/app:1";
@@ -26,7 +27,7 @@ async fn replaced_configurations_are_registered_again_and_disabling_needs_no_pru
 }
 
 /// Signs the image, and returns the policy that requires that.
-async fn sign(trow: &Release, app: &App) -> Result<String> {
+async fn sign(trow: &Release, digest: Digest) -> Result<String> {
     let address = trow.address().await?;
     let host = address.split(':').next().unwrap_or_default();
     let cosign = Tool::new("cosign", &trow.kubernetes().scratch())?.env("COSIGN_PASSWORD", "");
@@ -34,9 +35,8 @@ async fn sign(trow: &Release, app: &App) -> Result<String> {
     cosign.run(&["generate-key-pair"]).await?;
     let sign = format!(
         "sign --yes --key cosign.key --use-signing-config=false --tlog-upload=false --allow-http-registry \
-         --registry-username=admin --registry-password={} {address}/acme/app@{}",
-        trow.password().await?,
-        app.digest
+         --registry-username=admin --registry-password={} {address}/acme/app@{digest}",
+        trow.password().await?
     );
     cosign.run(&Vec::from_iter(sign.split_whitespace())).await?;
     let key = std::fs::read_to_string(cosign.home().join("cosign.pub"))?;
@@ -54,7 +54,8 @@ async fn overwritten(kubernetes: Kubernetes) -> Result<()> {
     trow.install("mirror: { enabled: true }").await?;
     let (signed, unsigned) = (App::new(&kubernetes, 1000).await?, App::new(&kubernetes, 1000).await?);
     signed.push(&trow, "acme/app").await?;
-    trow.set_policy(&sign(&trow, &signed).await?).await?;
+    let digest = Digest::sha256(&trow.client().await?.manifest("acme/app", "1").await?.body);
+    trow.set_policy(&sign(&trow, digest).await?).await?;
     until("the policy counts", WAIT_LIMIT, async || Ok(!kubernetes.is_admitted("other:1").await?)).await?;
 
     // The container exits by itself, and every start resolves its image again.
@@ -70,9 +71,8 @@ async fn overwritten(kubernetes: Kubernetes) -> Result<()> {
     let status = async || {
         anyhow::Ok(pods(&kubernetes).await?.pop().context("a Pod")?["status"]["containerStatuses"][0].take())
     };
-    let runs_signed = |status: &Value| {
-        status["imageID"].as_str().is_some_and(|id| id.ends_with(&signed.digest.to_string()))
-    };
+    let runs_signed =
+        |status: &Value| status["imageID"].as_str().is_some_and(|id| id.ends_with(&digest.to_string()));
     until("the signed image runs", WAIT_LIMIT, async || Ok(runs_signed(&status().await?))).await?;
     let template = kubernetes
         .kubectl("get deployment web -o jsonpath={.spec.template.spec.containers[0].image}")

@@ -40,26 +40,24 @@ mod pulls;
 mod refresh;
 mod serve_peers;
 pub(crate) mod single_flight;
+mod upstreams;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
 use trow_api_admin::types::platform::Platform;
 use trow_api_oci::current_rules::CurrentRules;
-use trow_api_oci::upstreams::{PullError, PulledBlob, PulledManifest, UpstreamList, Upstreams};
+use trow_api_oci::upstreams::PullError;
 use trow_api_spec::UpstreamName;
 use trow_blobs::peers::PeerBlobs;
 use trow_blobs::peers::wire::WarmBlobRequest;
 use trow_blobs::store::Store;
 use trow_blobs::{ClusterBlobs, ClusterState};
 use trow_raft_state::StateError;
-use trow_raft_types::{Digest, Evidence, NodeId, Reference};
+use trow_raft_types::{Digest, NodeId, Reference};
 
 use crate::cooldown::Cooldowns;
 use crate::platform_images::select;
@@ -77,7 +75,6 @@ use local_blobs::LocalBlobs;
 use local_manifests::LocalManifests;
 use manifests::Manifests;
 pub use public::PublicContent;
-use public_only::PublicOnly;
 use pulls::reporter::{Client, PullReporter};
 
 /// How long a request waits for the store to load its list of cached blobs.
@@ -360,159 +357,5 @@ impl Cache {
             retry: INDEX_TIMEOUT,
         };
         tokio::time::timeout(INDEX_TIMEOUT, self.local_blobs.store.indexed()).await.map_err(unavailable)
-    }
-}
-
-impl Upstreams for Cache {
-    fn requires_auth(&self, name: &UpstreamName) -> bool {
-        self.public.has_private(name)
-    }
-
-    fn public_only(&self, name: &UpstreamName) -> Option<Arc<dyn Upstreams>> {
-        self.public.applies(name).then(|| Arc::new(PublicOnly::new(self)) as _)
-    }
-
-    fn is_offline(&self, name: &UpstreamName) -> bool {
-        self.registries.rules(name).offline
-    }
-
-    fn is_denylisted(&self, name: &UpstreamName) -> bool {
-        self.registries.is_denylisted(name)
-    }
-
-    fn as_mirror(&self) -> Option<Arc<dyn Upstreams>> {
-        Some(Arc::new(Cache { client: Some(Client::Mirror), ..self.clone() }))
-    }
-
-    fn without_counting(&self) -> Option<Arc<dyn Upstreams>> {
-        Some(Arc::new(Cache { client: None, counts_use: false, use_read_cache: false, ..self.clone() }))
-    }
-
-    fn manifest<'a>(
-        &'a self,
-        name: &'a UpstreamName,
-        reference: &'a Reference,
-        head: bool,
-    ) -> BoxFuture<'a, Result<PulledManifest, PullError>> {
-        Box::pin(async move {
-            self.wait_for_index().await?;
-            let began = Instant::now();
-            let pulled = match self.counts_use {
-                true => self.manifests.manifest(name, reference, head).await,
-                false => self.manifests.uncounted(name, reference, head).await,
-            };
-            if self.audience == Audience::Both
-                && let Ok(pulled) = &pulled
-            {
-                self.manifests.recheck(name, pulled.digest).boxed().await;
-            }
-            if let (Err(error), Reference::Digest(digest), Some(client)) = (&pulled, reference, self.client) {
-                self.reporter.failed(client, name, *digest, began, error).boxed().await;
-            }
-            pulled
-        })
-    }
-
-    fn look_up<'a>(
-        &'a self,
-        name: &'a UpstreamName,
-        reference: &'a Reference,
-        not_before: u64,
-    ) -> BoxFuture<'a, Result<Option<Digest>, PullError>> {
-        Box::pin(self.completer.cooldowns.look_up(name, reference, not_before))
-    }
-
-    fn is_cached<'a>(&'a self, name: &'a UpstreamName, digest: Digest) -> BoxFuture<'a, bool> {
-        Box::pin(
-            async move { self.completer.cached_platforms(name, digest).await.is_ok_and(|it| !it.is_empty()) },
-        )
-    }
-
-    fn has_blobs<'a>(&'a self, name: &'a UpstreamName, manifest: Digest) -> BoxFuture<'a, bool> {
-        Box::pin(async move {
-            let images = self.local_manifests.platform_images(name.as_stored(), manifest).unwrap_or_default();
-            let blobs: std::collections::BTreeMap<_, _> = images.iter().flat_map(|it| it.blobs()).collect();
-            // A blob that is declared as empty never counts as missing.
-            !blobs.is_empty()
-                && blobs.values().all(|size| *size > 0)
-                && self.blobs.missing(name, blobs).await.blobs.is_empty()
-        })
-    }
-
-    fn blob_size<'a>(
-        &'a self,
-        name: &'a UpstreamName,
-        digest: &'a Digest,
-    ) -> BoxFuture<'a, Result<u64, PullError>> {
-        Box::pin(async move { self.blobs.blob_size(name, digest).await })
-    }
-
-    fn blob<'a>(
-        &'a self,
-        name: &'a UpstreamName,
-        digest: &'a Digest,
-        range: &'a (dyn Fn(u64) -> Option<Range<u64>> + Send + Sync),
-    ) -> BoxFuture<'a, Result<PulledBlob, PullError>> {
-        Box::pin(async move {
-            self.wait_for_index().await?;
-            let began = Instant::now();
-            let for_user = match self.audience {
-                Audience::Trusted => self.registries.is_private(name),
-                Audience::Anonymous => false,
-                Audience::Both => self.public.is_private_blob(name, digest),
-            };
-            let opened = self.blobs.open_for((name, for_user), digest, range, self.use_read_cache).await;
-            let Some(client) = self.client else { return opened };
-            match opened {
-                Ok(blob) => Ok(self.reporter.watch(client, name, *digest, began, blob)),
-                Err(error) => {
-                    self.reporter.failed(client, name, *digest, began, &error).boxed().await;
-                    Err(error)
-                }
-            }
-        })
-    }
-
-    fn tags<'a>(
-        &'a self,
-        name: &'a UpstreamName,
-        n: Option<usize>,
-        last: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<UpstreamList, PullError>> {
-        Box::pin(async move { self.lists.tags(name, n, last).await })
-    }
-
-    fn referrers<'a>(
-        &'a self,
-        name: &'a UpstreamName,
-        subject: &'a Digest,
-        artifact_type: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<UpstreamList, PullError>> {
-        Box::pin(async move { self.lists.referrers(name, subject, artifact_type).await })
-    }
-
-    fn referrers_from<'a>(
-        &'a self,
-        name: &'a UpstreamName,
-        subject: &'a Digest,
-        artifact_type: Option<&'a str>,
-        last: &'a str,
-    ) -> BoxFuture<'a, Result<UpstreamList, PullError>> {
-        Box::pin(async move { self.lists.referrers_from(name, subject, artifact_type, last).await })
-    }
-
-    fn make_durable<'a>(
-        &'a self,
-        name: &'a UpstreamName,
-        digest: &'a Digest,
-    ) -> BoxFuture<'a, Option<(u64, Vec<Evidence>)>> {
-        Box::pin(async move {
-            self.wait_for_index().await.ok()?;
-            self.blobs.make_durable(name, digest).await
-        })
-    }
-
-    fn record_served(&self, name: &UpstreamName, bytes: u64, stale: Option<&str>) {
-        self.registries.stats().record_served(name.host(), bytes, stale.is_some_and(manifests::is_outage));
     }
 }

@@ -129,7 +129,7 @@ pub enum Command {
     #[command(subcommand)]
     Quota(quota::Quota),
     /// List the Kubernetes workloads that use an image
-    #[command(after_help = "Exit code 6 means that the list of workloads is outdated.")]
+    #[command(after_help = "Exit code 6 means that Trow has no current list of workloads.")]
     WhoUses(retention::WhoUses),
     /// Scan images for vulnerabilities, print their SBOMs, or run the scan worker
     #[command(subcommand)]

@@ -167,7 +167,7 @@ impl WhoUses {
                 (running, false) => format!("{}\n\n{table}", describe_tracking(running)),
             }
         });
-        let doubt = "the list of workloads is outdated: see `trow cluster status`";
-        Failure::if_inconclusive((found.running == InUseTracking::Stale).then(|| doubt.to_owned()), printed)
+        let doubt = "Trow has no current list of workloads";
+        Failure::if_inconclusive((found.running != InUseTracking::Fresh).then(|| doubt.to_owned()), printed)
     }
 }

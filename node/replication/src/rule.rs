@@ -6,15 +6,13 @@ use tokio::sync::Semaphore;
 use trow_api_policy::replication::{Mode, ReplicationPolicy, Rule};
 use trow_raft_state::StateError;
 use trow_raft_state::replication::{Record, RuleRow};
+use trow_raft_types::command::REPLICATION_ACTOR;
 use trow_raft_types::replication::{QUEUE_BATCH, QueueCause, RuleStep, WorkItem};
 use trow_raft_types::{Command, Outcome, Rejection, RepoName};
 
 use crate::context::{Context, RemoteClients};
 use crate::error::CopyError;
 use crate::ownership::takes_over;
-
-/// Precedes a rule's name in histories and the audit log.
-pub(crate) const ACTOR_PREFIX: &str = "replication:";
 
 /// A rule as of one revision of the policy.
 pub(crate) struct RuleHandle {
@@ -47,7 +45,7 @@ impl RuleHandle {
 
     /// Returns the name under which the rule's changes appear in the audit log.
     pub(crate) fn actor(&self) -> String {
-        format!("{ACTOR_PREFIX}{}", self.rule.name)
+        format!("{REPLICATION_ACTOR}{}", self.rule.name)
     }
 
     pub(crate) fn is_secondary(&self) -> bool {

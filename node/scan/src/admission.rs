@@ -79,7 +79,7 @@ fn for_review(json: &[u8]) -> serde_json::Result<Arc<Report>> {
 struct Selection {
     /// Those that need a recent result.
     parts: Vec<Part>,
-    /// The results of the other platforms on which the Pod can run. Their findings count at any age.
+    /// The results of the other platforms on which the Pod can run.
     further: Vec<ScanResult>,
     /// The images to scan in order to get the results of `parts`.
     to_scan: Vec<Digest>,
@@ -147,21 +147,21 @@ impl Scans {
         if purpose == Purpose::Run {
             self.request_later(&repo, digest, parts)?;
         }
-        if let Some(problem) = problem {
+        let unscanned = problem.map(|problem| {
             let commands =
                 to_scan.iter().map(|digest| format!("`trow scan image {}@{digest}`", pull_name(&repo)));
-            let why = format!("{problem}: run {}", Vec::from_iter(commands).join(" and "));
-            return Ok(ScanOutcome::NotScanned(why));
-        }
+            format!("{problem}: run {}", Vec::from_iter(commands).join(" and "))
+        });
 
+        let results = [results, further].concat();
         let mut reports = Vec::new();
-        for scan in results.iter().chain(&further).filter_map(|result| result.scan.as_ref()) {
+        for scan in results.iter().filter_map(|result| result.scan.as_ref()) {
             if if needs.fixable { scan.fixable } else { scan.counts }.reaches(needs.severity) {
                 let read = self.read_report(&scan.report, &self.review_reader, for_review);
                 reports.push(self.reviews.0.get_or_insert_async(&scan.report, read).await?);
             }
         }
-        Ok(ScanOutcome::Scanned { reports, gaps: summary.gaps })
+        Ok(ScanOutcome::Scanned { reports, gaps: summarize(&results).gaps, unscanned })
     }
 
     /// Requests a scan in the background, unless the results are current. If that fails, the next review tries again.

@@ -116,6 +116,8 @@ pub fn max_level() -> u32 {
 
 /// The actor of commands that a node proposes on its own behalf. No user can have this name.
 pub const SYSTEM: &str = "system";
+/// The prefix of the actor of a replication rule's changes, which the rule's name follows.
+pub const REPLICATION_ACTOR: &str = "replication:";
 
 /// The payload of a log entry: a command and the identity of its proposer.
 #[derive(Clone, Debug, PartialEq)]

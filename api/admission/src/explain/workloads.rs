@@ -3,11 +3,17 @@
 use std::collections::BTreeSet;
 
 use trow_api_oci::workloads;
-use trow_api_policy::image_policy::{Fact, Policy};
+use trow_api_policy::image_policy::{EffectivePolicy, Fact, Policy};
+use trow_api_spec::Repository;
+use trow_api_spec::image::resolve;
 use trow_raft_state::StateError;
 
 use super::Explainer;
+use crate::evaluator::decide_by_names;
+use crate::facts::reference;
+use crate::image_names::ResolvedImage;
 use crate::pinning::{MovableTag, Registration, mutates};
+use crate::signature::is_verified_without_signature;
 
 /// The maximum number of workloads that a warning names.
 const NAMES_MAX: usize = 20;
@@ -33,6 +39,8 @@ struct Affected {
     /// The same, but `mutate: false` applies.
     unpinnable: Names,
     denylisted: Names,
+    /// Only a result of the previous version admits their images.
+    unsigned: Names,
 }
 
 impl Explainer {
@@ -60,7 +68,7 @@ impl Explainer {
         if registration == Registration::NoWebhook || !policy.is_enforcing() {
             return Ok(Vec::new());
         }
-        let Affected { need_mutation, unpinnable, denylisted } = self.affected(policy)?;
+        let Affected { need_mutation, unpinnable, denylisted, unsigned } = self.affected(policy)?;
         let mut warnings = Vec::new();
         if lacks_mutation {
             let workloads = list(need_mutation).map(|names| format!(", as for the signed images of {names}"));
@@ -88,6 +96,12 @@ impl Explainer {
                 "upstream.deny names their images",
                 "use other images, or change upstream.deny",
             ),
+            (
+                unsigned,
+                is_upgraded,
+                "the repositories of their images lack the signatures",
+                "sign those images",
+            ),
         ] {
             let verb = if is_enforced { "are" } else { "will be" };
             warnings.extend(list(names).map(|names| {
@@ -109,6 +123,7 @@ impl Explainer {
             for section in scope.possible().filter(|section| section.is_enforced()) {
                 let names = match evaluator.movable_tag(section, &image) {
                     _ if evaluator.is_denylisted(&image) => &mut affected.denylisted,
+                    _ if self.lacks_signature(section, &image)? => &mut affected.unsigned,
                     Some(MovableTag::Signed) if mutates(section, &image) => &mut affected.need_mutation,
                     Some(MovableTag::Signed) => &mut affected.unpinnable,
                     Some(MovableTag::Checked) | None => continue,
@@ -117,6 +132,25 @@ impl Explainer {
             }
         }
         Ok(affected)
+    }
+
+    /// Returns whether a pushed image must be signed, and has been admitted without a signature in its repository.
+    fn lacks_signature(
+        &self,
+        policy: EffectivePolicy<'_>,
+        image: &ResolvedImage,
+    ) -> Result<bool, StateError> {
+        let (Some(Repository::Local(repo)), Some(reference)) = (&image.repository, reference(&image.name))
+        else {
+            return Ok(false);
+        };
+        let view = self.evaluator.sources.metadata.local();
+        let needs_signature =
+            decide_by_names(policy, image).1.iter().any(|(_, needs)| needs.needs_signature());
+        match resolve(&view, repo, &reference)? {
+            Some(digest) if needs_signature => is_verified_without_signature(&view, repo, &digest),
+            _ => Ok(false),
+        }
     }
 }
 

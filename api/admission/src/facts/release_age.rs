@@ -25,6 +25,16 @@ const PULL_WAIT: Duration = Duration::from_millis(2500);
 const LOOKUP_WAIT: Duration = Duration::from_millis(750);
 /// The maximum number of digests that are skipped because they cannot be pulled.
 const SKIPPED_MAX: usize = 2;
+/// How long a pin waits for the upstream's current digest, and for how long the Pods of one rollout share a response.
+const TAG_WAIT: Duration = Duration::from_millis(1500);
+const TAG_REUSE: Duration = Duration::from_secs(2);
+
+/// The digest that mutation adds to a tag.
+pub(crate) struct Pin {
+    pub(crate) digest: Digest,
+    /// Why it may not be the tag's current digest.
+    pub(crate) warning: Option<&'static str>,
+}
 
 impl FactSources {
     /// Reads the records of a repository.
@@ -131,7 +141,43 @@ impl FactSources {
     }
 
     /// Returns the digest that mutation adds to an image's tag in a namespace.
-    pub(crate) async fn pinned_digest(
+    ///
+    /// A Pod keeps that digest for life, so a cached tag counts only if the upstream cannot be asked or a minimum
+    /// release age holds the tag back anyway.
+    pub(crate) async fn pin(
+        &self,
+        image: &ResolvedImage,
+        policy: &Policy,
+        (namespace, scope): (&str, &Scope<'_>),
+        deadline: Instant,
+    ) -> Option<Pin> {
+        let mut warning = None;
+        let is_exempt = scope.possible().all(|section| section.release_age(&image.name).is_zero());
+        let has_no_cooldown = scope.enforced_release_age(&image.name).is_zero()
+            && (is_exempt || policy.release_age_for_pulls(&image.name).is_zero());
+        if let (Some(Repository::Upstream(name)), Some(tag), true) =
+            (&image.repository, &image.name.tag, has_no_cooldown)
+            && let tag = Reference::Tag(tag.clone())
+            && imported::find(&self.metadata.local(), name, &tag).ok()?.is_none()
+        {
+            let current = self.upstreams.look_up(name, &tag, clock::now().saturating_sub(millis(TAG_REUSE)));
+            match timeout(within(TAG_WAIT, deadline), current).await {
+                Ok(Ok(Some(digest))) => return Some(Pin { digest, warning }),
+                Ok(Ok(None) | Err(PullError::Offline)) => {}
+                _ => {
+                    warning = Some(
+                        "the upstream did not confirm the tag, so the Pod has the digest that Trow last saw",
+                    )
+                }
+            }
+        }
+        let digest =
+            timeout_at(deadline, self.known_digest(image, policy, (namespace, scope), deadline)).await;
+        Some(Pin { digest: digest.ok()?.ok()??, warning })
+    }
+
+    /// Returns the digest of an image's tag in a namespace, according to the cache and the recorded releases.
+    async fn known_digest(
         &self,
         image: &ResolvedImage,
         policy: &Policy,

@@ -30,6 +30,11 @@ impl Attachments {
         }
     }
 
+    /// Returns a stored name without its last part, if it is a result for these attachments.
+    pub(super) fn strip_from<'n>(&self, stored_name: &'n str) -> Option<&'n str> {
+        stored_name.strip_suffix(&self.0)
+    }
+
     fn in_repo(view: &View, repo: &RepoName, image: &Digest) -> Result<Attachments, StateError> {
         let mut all = String::new();
         for tag in cosign_tags(image) {
@@ -39,8 +44,22 @@ impl Attachments {
             all += &referrer.to_string();
             Ok(true)
         })?;
-        Ok(Attachments(format!(" +{}", hash(&all))))
+        Ok(Attachments::from_list(&all))
     }
+
+    fn from_list(list: &str) -> Attachments {
+        Attachments(format!(" +{}", hash(list)))
+    }
+}
+
+/// Returns whether a pushed image has a stored result, although its repository has no signature for it.
+pub(crate) fn is_verified_without_signature(
+    view: &View,
+    repo: &RepoName,
+    image: &Digest,
+) -> Result<bool, StateError> {
+    Ok(view.verdict(image)?.is_some()
+        && Attachments::in_repo(view, repo, image)? == Attachments::from_list(""))
 }
 
 /// A key or an identity that a search accepts.
@@ -92,7 +111,7 @@ pub fn verified_signers(
     let is_pushed = repo.kind() == RepoKind::Local;
     let attachments =
         if is_pushed { Attachments::in_repo(view, repo, image)? } else { Attachments::default() };
-    let current = stored.iter().filter_map(|name| name.strip_suffix(&attachments.0));
+    let current = stored.iter().filter_map(|name| attachments.strip_from(name));
     let mut names = Vec::new();
     for stored in current.filter(|name| !name.contains(' ')) {
         match stored.split_once('@').and_then(|(name, root)| Some((name, root.split_once('#')?))) {

@@ -25,7 +25,7 @@ use trow_api_policy::signature::{AttestationType, Signer};
 use trow_api_spec::Repository;
 use trow_raft_consensus::Metadata;
 use trow_raft_state::StateError;
-use trow_raft_types::command::SYSTEM;
+use trow_raft_types::command::{SAFE_DEFAULTS_LEVEL, SYSTEM};
 use trow_raft_types::{Command, Digest, Outcome, RepoName};
 
 use super::candidates::Wanted;
@@ -245,8 +245,13 @@ impl Inner {
         // In a different revision, the same name may refer to a different signer.
         let stored = if view.policy_revision()? == Some(revision) { view.verdict(image)? } else { None };
         let stored = stored.unwrap_or_default();
-        let names =
-            signers.iter().filter(|it| stored.contains(&it.stored_name)).map(|it| it.name.clone()).collect();
+        let is_upgrading = view.level()? < SAFE_DEFAULTS_LEVEL;
+        let is_stored = |it: &&TrustedSigner| {
+            // Until the upgrade is finished, no Pod is denied that a result of the previous version admits.
+            let previous = attachments.strip_from(&it.stored_name).filter(|_| is_upgrading);
+            stored.iter().any(|name| *name == it.stored_name || Some(name.as_str()) == previous)
+        };
+        let names = signers.iter().filter(is_stored).map(|it| it.name.clone()).collect();
         Ok((signers.into(), names))
     }
 
@@ -306,8 +311,9 @@ impl Inner {
         }
     }
 
-    /// Searches the imported and the cached signatures of an upstream image, and then all of them.
-    async fn find(&self, question: &SearchKey) -> Result<BTreeSet<usize>, ReadFailure> {
+    /// Searches the imported and the cached signatures of an upstream image, and then all of them. Also returns whether
+    /// the result may be cached.
+    async fn find(&self, question: &SearchKey) -> Result<(BTreeSet<usize>, bool), ReadFailure> {
         let SearchKey { repository, image, wanted, signers, .. } = question;
         // The semaphores are never closed.
         let _large = match wanted {
@@ -324,15 +330,23 @@ impl Inner {
                 if let Ok(Ok(found)) = tokio::time::timeout(STORED_TIMEOUT, search).await
                     && !found.is_empty()
                 {
-                    return Ok(found);
+                    return Ok((found, true));
                 }
             }
         }
-        search::signed_by(&self.reader(repository), *image, wanted, signers).await
+        let reader = self.reader(repository);
+        let SignatureReader::Migrating { own, .. } = &reader else {
+            return Ok((search::signed_by(&reader, *image, wanted, signers).await?, true));
+        };
+        // A signature that only the old registry has is not among the attachments that a cached result depends on.
+        match search::signed_by(own, *image, wanted, signers).boxed().await {
+            Ok(found) if !found.is_empty() => Ok((found, true)),
+            _ => Ok((search::signed_by(&reader, *image, wanted, signers).boxed().await?, false)),
+        }
     }
 
     async fn search(self: Arc<Self>, question: SearchKey) -> SearchResult {
-        let found = match tokio::time::timeout(SEARCH_TIMEOUT, self.find(&question)).await {
+        let (found, may_cache) = match tokio::time::timeout(SEARCH_TIMEOUT, self.find(&question)).await {
             Ok(Ok(found)) => found,
             Ok(Err(why)) => return SearchResult::now(Fact::Unknown(why)),
             Err(_) => {
@@ -345,7 +359,8 @@ impl Inner {
             found.into_iter().map(|at| (signers[at].name.clone(), signers[at].stored_name.clone())).unzip();
         tracing::debug!(%image, revision, ?names, "signature lookup finished");
         // A signature that was pushed during the search must not be credited to the attachments without it.
-        if !Attachments::of(&self.metadata.local(), &repository, &image).is_ok_and(|now| now == attachments) {
+        let now = Attachments::of(&self.metadata.local(), &repository, &image);
+        if !may_cache || !now.is_ok_and(|now| now == attachments) {
             return SearchResult { expires: Instant::now(), names: Fact::Known(names) };
         }
         if purpose == Purpose::Run && !names.is_empty() {

@@ -9,6 +9,7 @@ use trow_api_oci::auth::AuthSettings;
 use trow_api_oci::mutating_webhook;
 use trow_api_oci::proxy::fake::Repo;
 use trow_api_oci::registry::storage::fake::FakeBlobs;
+use trow_api_oci::upstreams::PullError;
 use trow_api_oci::workloads::{self, ImageUse, Users};
 use trow_api_policy::image_policy::Policy;
 use trow_api_spec::UpstreamName;
@@ -172,8 +173,22 @@ async fn until_the_upgrade_is_finished_the_new_denials_only_warn_and_the_workloa
     assert!(warnings(&webhook, &reviews::of_image(TAGGED)).await.contains(NEEDS_DIGEST));
     assert!(warnings(&webhook, &reviews::of_image(MINER)).await.contains("would be denied by upstream.deny"));
 
+    // The previous version admits a copy without the signature, because it stores its results by digest alone.
+    let (copy, revision) = ("trow.test/acme/copy:v1", metadata.local().policy_revision().unwrap().unwrap());
+    registry.push_image("acme/copy", "v1", "signed").await;
+    let verdict = Command::PutVerdict { digest: signed.digest, revision, signed_by: vec!["key".to_owned()] };
+    metadata.propose("test", verdict).await.unwrap();
+    assert_eq!(webhook.validate(&reviews::of_image(copy)).await, None);
+
     let pinned = format!("{TAGGED}@{}", signed.digest);
-    let uses = [("shop", TAGGED), ("mesh", TAGGED), ("test", TAGGED), ("bank", &pinned), ("lab", MINER)];
+    let uses = [
+        ("shop", TAGGED),
+        ("mesh", TAGGED),
+        ("test", TAGGED),
+        ("bank", &pinned),
+        ("lab", MINER),
+        ("prod", copy),
+    ];
     let listing = uses.map(|(namespace, image)| {
         let users = Users { running: [format!("Job {namespace}/a")].into(), ..Users::default() };
         (ImageUse { namespace: namespace.to_owned(), reported: None, image: image.to_owned() }, users)
@@ -201,9 +216,12 @@ async fn until_the_upgrade_is_finished_the_new_denials_only_warn_and_the_workloa
             |text: &str| Vec::from_iter(text.split(' ').filter(|word| word.ends_with("/a"))).join(" ");
         Vec::from_iter(warnings.iter().map(|it| format!("{} {}", it.kind, names(&it.text))))
     };
-    assert_eq!(listed(), ["images_unpinned shop/a", "pods_denied mesh/a", "pods_denied lab/a"]);
+    assert_eq!(
+        listed(),
+        ["images_unpinned shop/a", "pods_denied mesh/a", "pods_denied lab/a", "pods_denied prod/a"]
+    );
     mutating_webhook::record(&metadata, true).await.unwrap();
-    assert_eq!(listed(), ["pods_denied mesh/a", "pods_denied lab/a"]);
+    assert_eq!(listed(), ["pods_denied mesh/a", "pods_denied lab/a", "pods_denied prod/a"]);
 }
 
 #[tokio::test]
@@ -218,6 +236,29 @@ async fn the_other_checks_pin_too_and_only_warn_about_an_unpinned_pod() {
         assert_eq!(first_image(&pinned), format!("docker.io/library/nginx:1@{digest}"), "{check}");
     }
     assert!(warnings(&webhook, &pod).await.contains("a node may pull another image under this tag"));
+}
+
+#[tokio::test]
+async fn a_pin_has_the_upstreams_current_digest_or_the_cached_one_with_a_warning() {
+    let registry = Registry::start().await;
+    let webhook = Webhook::start(&registry).await;
+    let rule = "{image: '**', require: [resolves], vulnerabilities: {severity: critical, unscanned: warn}}";
+    set_policy(&registry, &format!("version: 1\nallow: [{rule}]")).await;
+    let (cached, new) = (Digest::sha256(b"cached"), Digest::sha256(b"new"));
+    for (current, expected) in [(Ok(new), new), (Err(PullError::Failed), cached)] {
+        let manifests = [("cached", cached), ("new", new)]
+            .map(|(body, digest)| (digest, (IMAGE.to_owned(), body.into())));
+        let tags = [("1".parse().unwrap(), cached)].into();
+        registry.upstreams.put(
+            miner(),
+            Repo { manifests: manifests.into(), tags, current: Some(current), ..Repo::default() },
+        );
+        let (pod, _) = webhook.mutate_at("/pin-image", &reviews::of_image(MINER)).await;
+        assert_eq!(first_image(&pod), format!("{MINER}@{expected}"));
+        assert_eq!(webhook.validate(&reviews::of_pod(&pod)).await, None);
+        let response = webhook.ask("/pin-image", &reviews::of_image(MINER)).await;
+        assert_eq!(response["warnings"].to_string().contains("did not confirm"), expected == cached);
+    }
 }
 
 #[tokio::test]

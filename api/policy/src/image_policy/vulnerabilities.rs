@@ -54,12 +54,14 @@ pub struct ScanRequirement {
 /// The scan result of an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ScanOutcome {
-    /// Every platform has a recent result.
+    /// The image can be scanned.
     Scanned {
         /// The reports that have findings that matter.
         reports: Vec<Arc<Report>>,
         /// The gaps of all platforms.
         gaps: Vec<Gap>,
+        /// If a platform lacks a recent result, why, and what to do. The findings that are known still count.
+        unscanned: Option<String>,
     },
     /// There is no usable result. The message says why, and what to do.
     NotScanned(String),
@@ -132,12 +134,17 @@ impl Condition {
                 unscanned(Denial::LookupFailed, format!("failed to check for vulnerabilities: {why}"))
             }
             Ok(ScanOutcome::NotScanned(why)) => unscanned(Denial::NotScanned, why.clone()),
-            Ok(ScanOutcome::Scanned { reports, gaps }) => {
+            Ok(ScanOutcome::Scanned { unscanned: Some(why), .. }) if self.denies_unscanned => {
+                unscanned(Denial::NotScanned, why.clone())
+            }
+            Ok(ScanOutcome::Scanned { reports, gaps, unscanned }) => {
                 let applies = |it: &&Exception| {
                     facts.now < it.until && facts.aliases.iter().chain([image]).any(|name| it.matches(name))
                 };
                 let excepted: Vec<&Exception> = exceptions.iter().filter(applies).collect();
-                self.check_findings(reports, gaps, &excepted, facts.now)
+                let mut check = self.check_findings(reports, gaps, &excepted, facts.now);
+                check.warnings.extend(unscanned.clone());
+                check
             }
         }
     }

@@ -101,7 +101,22 @@ impl Record {
         if now()? < self.made + AUTHORITY.as_secs() {
             ensure!(hooks.bundle.contains(self.authority.trim()), "the webhook has another authority");
         }
-        hooks.expect_decisions(&self.images).await
+        // The verification of a deleted signature counts only until the upgrade is finished.
+        let mut images = self.images.clone();
+        let client = cluster.nodes.iter().find(|node| node.pid().is_some()).context("no node runs")?.client();
+        let level = async || anyhow::Ok(cluster.admin.status(&client).await?["level"].as_u64());
+        loop {
+            let before = level().await?;
+            let is_upgrading = before < Some(trow_raft_types::command::SAFE_DEFAULTS_LEVEL.into());
+            images
+                .entry(super::signed::image_with_deleted_signature())
+                .and_modify(|allowed| *allowed = is_upgrading);
+            let decided = hooks.expect_decisions(&images).await;
+            // The level may rise meanwhile, but only once.
+            if decided.is_ok() || level().await? == before {
+                return decided;
+            }
+        }
     }
 
     async fn through(&self, client: &Client, token: &str) -> Result<()> {

@@ -1,4 +1,4 @@
-//! A policy, and an image that runs because of a signature which is gone.
+//! A policy, and an image whose signature was verified and then deleted.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +15,11 @@ use trow_raft_types::{Algorithm, Digest};
 use super::review::Hooks;
 use super::write::OURS;
 use super::writer::{Writer, digest, text};
+
+/// Returns the image whose signature is verified and then deleted.
+pub fn image_with_deleted_signature() -> String {
+    format!("{OURS}/team/signed:v1")
+}
 
 impl Writer {
     /// Writes an image policy, and an image whose signature is verified and then deleted.
@@ -92,7 +97,7 @@ impl Writer {
             json!({ "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer] });
         let tag = format!("{}.sig", digest(&image).replace(':', "-"));
         let signature = self.manifest(repo, MANIFEST, &signed, &[&tag]).await?;
-        images.extend([(format!("{OURS}/{repo}:v1"), true), (format!("{OURS}/team/app:v1"), false)]);
+        images.extend([(image_with_deleted_signature(), true), (format!("{OURS}/team/app:v1"), false)]);
         self.record.images = images;
         Hooks::of(cluster).await?.expect_decisions(&self.record.images).await?;
 

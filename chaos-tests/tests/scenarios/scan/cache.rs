@@ -31,7 +31,7 @@ async fn run() -> Result<()> {
     }
     let _worker = registry.start_worker(&scanner, &[LOG4SHELL])?;
     registry.until_found(LOG4SHELL.id, 1).await?;
-    fixture.expect_output(6, "vulns", "Not scanned: f/ghcr.io/acme/app:looked-up.").await?;
+    fixture.expect_output(0, "vulns", "Not scanned: f/ghcr.io/acme/app:looked-up.").await?;
     let status = fixture.json("scan status").await?;
     ensure!(status["watched"] == 1 && status["queue"] == 0, "{status}");
 

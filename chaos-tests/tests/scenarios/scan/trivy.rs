@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use chaos_tests::report::scenario;
-use chaos_tests::scan::{Artifact, DATABASE, LOG4SHELL, OPENSSL, Scanner};
+use chaos_tests::scan::{Artifact, DATABASE, FIXED_OPENSSL, LOG4SHELL, OPENSSL, Scanner};
 use chaos_tests::test_cluster::{LIMIT, WAIT_LIMIT};
 use chaos_tests::wait::until;
 use chaos_tests::{metrics, require, timing};
@@ -29,7 +29,7 @@ async fn findings() -> Result<()> {
     let fixture = &registry.fixture;
     let Some(scanner) = Scanner::real(fixture.cluster.root())? else { return registry.fixture.done() };
     fixture.expect_output(0, "cluster status", "no scan worker has connected").await?;
-    let worker = registry.start_worker(&scanner, &[LOG4SHELL])?;
+    let worker = registry.start_worker(&scanner, &[LOG4SHELL, FIXED_OPENSSL])?;
     let has_database = async || Ok(fixture.json("scan status").await?["worker"]["database"].is_u64());
     until("the worker has its databases", WAIT_LIMIT, has_database).await?;
 
@@ -76,7 +76,7 @@ async fn findings() -> Result<()> {
     ensure!(!fixture.expect_exit(0, "ls team-a/odd").await?.contains("none found"));
     Artifact::image(&[npm])?.push(&fixture.nodes[0], "team-a/without-os", "1").await?;
     fixture.expect_output(0, "scan image team-a/without-os:1", "none found").await?;
-    fixture.expect_output(6, "vulns CVE-2000-1", "8 could be checked only in part").await?;
+    fixture.expect_output(6, "vulns CVE-2000-1", "5 could be checked only in part").await?;
     ensure!(scanner.images_read() == 9, "{} images were read", scanner.images_read());
     eprintln!(
         "peak memory: worker {} bytes, node {}",

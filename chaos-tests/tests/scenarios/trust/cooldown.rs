@@ -158,7 +158,7 @@ async fn withdrawal(registry: &mut Registry, hub: &Upstream, old: &Artifact) -> 
     until("the tag is held back", WAIT_LIMIT, async || Ok(serves(registry, "1", old, true).await.is_ok()))
         .await?;
     registry.fixture.expect_output(0, "cooldown list", &format!("{:.19}, ", old.digest.to_string())).await?;
-    ensure!(registry.warnings("shop", &format!("{REPO}:1")).await?.contains("the Pod has no digest"));
+    ensure!(registry.warnings("shop", &format!("{REPO}:1")).await?.contains("because the Pod has no digest"));
     ensure!(registry.pinned("shop", &format!("{REPO}:1")).await?.ends_with(&old.digest.to_string()));
     ensure!(registry.pinned("dev", &format!("{REPO}:1")).await?.ends_with(&bad.digest.to_string()));
     registry

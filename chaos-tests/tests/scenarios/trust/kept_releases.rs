@@ -219,7 +219,7 @@ async fn a_policy_change_reports_what_happens_to_workloads_whose_tags_nobody_has
         api.put("/apis/batch/v1/cronjobs/backup", job);
 
         let mirrored = policy("minimumReleaseAge: 3d").replace("tagToDigest: true", "mirror: trow.test");
-        let unpinned = mirrored.replace("mirror: trow.test", "");
+        let unpinned = format!("{mirrored}namespaces: [{{match: ['*'], mutate: false}}]");
         let expected =
             ["is denied in namespace shop", "in namespace other, pulls", "name: docker.io/acme/job:1."];
         until("the dry run has all three", WAIT_LIMIT, async || {

@@ -42,7 +42,9 @@ fn publish(upstream: &Upstream, name: &str, attach: impl Fn(&Digest) -> Vec<Atta
 async fn the_guides_examples_admit_their_publishers_and_nobody_else() {
     scenario("publishers", LIMIT, async {
         let (upstream, sigstore) = (Upstream::start().await?, Sigstore::default());
-        let registry = Registry::start(1, &HOSTS.map(|host| upstream.settings(host)).concat()).await?;
+        let upstreams = HOSTS.map(|host| upstream.settings(host)).concat();
+        let registry =
+            Registry::start(1, &format!("webhook.mutation_registered = true\n{upstreams}")).await?;
         let roots = registry.fixture.cluster.root().join("trusted_root.jsonl");
         std::fs::write(&roots, format!("{}\n{}\n", Sigstore::default().root(), sigstore.root()))?;
         registry.fixture.expect_exit(0, &format!("trust-root import sigstore {}", roots.display())).await?;

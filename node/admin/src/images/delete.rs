@@ -64,7 +64,7 @@ pub(crate) async fn delete(
     }
     // Each deletion looks for the first remaining reference to a shared blob. In ascending order, that search would
     // pass over all the references that were deleted since the last checkpoint.
-    let manifests = manifests.rchunks(STEP).map(|some| (some.to_vec(), Vec::new()));
+    let manifests = batches(&manifests).map(|some| (some.to_vec(), Vec::new()));
     let all: Vec<_> = manifests.chain(links.chunks(STEP).map(|some| (Vec::new(), some.to_vec()))).collect();
     for (step, (manifests, links)) in all.into_iter().enumerate() {
         if step > 0 && !dry_run && steps.is_time_up() {
@@ -91,6 +91,14 @@ pub(crate) async fn delete(
             steps.read(move |view| UnusedManifests::left_by(view, &repo, &digest)).await.unwrap_or_default();
     }
     Ok(deleted)
+}
+
+/// Splits manifests into steps, from the end. No step has a single one of several, because an undelete would take that
+/// for a deletion by name.
+fn batches(manifests: &[Digest]) -> impl Iterator<Item = &[Digest]> {
+    let last = if manifests.len() % STEP == 1 { manifests.len().min(2) } else { 0 };
+    let (last, rest) = manifests.split_at(last);
+    rest.rchunks(STEP).chain(Some(last).filter(|last| !last.is_empty()))
 }
 
 /// Returns the names of the indexes that become incomplete if `target` is deleted.

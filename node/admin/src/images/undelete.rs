@@ -174,7 +174,7 @@ impl Deleted {
             for attachment @ (tag, manifest) in
                 self.attachments.get(&Subject::of(&digest)).into_iter().flatten()
             {
-                if revoked::was_deleted_before(view, (repo, self), attachment, &deleted.change)? {
+                if revoked::is_revoked(view, (repo, self), attachment, &deleted.change)? {
                     parts.revoked.insert(revoked::reference(attachment));
                     continue;
                 }
@@ -222,7 +222,7 @@ impl Restoration {
     }
 
     /// Adds the attachments in other repositories that were deleted after the last copy of their subject, as retention
-    /// does. One that was deleted while any repository had its subject was revoked on purpose.
+    /// does. One that was deleted by its name, or while any repository had its subject, was revoked on purpose.
     fn with_detached_attachments(mut self, view: &View, repo: &RepoName) -> Result<Restoration, StateError> {
         let mut attached: BTreeMap<Subject, Vec<(RepoName, Reference)>> = BTreeMap::new();
         // The log index since which another repository has contained each manifest.
@@ -272,13 +272,16 @@ impl Restoration {
         for (other, references) in found {
             let (deleted, mut roots, mut tags) = (Deleted::read(view, &other)?, Vec::new(), Vec::new());
             for reference in references {
-                match reference {
-                    Reference::Digest(digest) => roots.push(digest),
-                    Reference::Tag(tag) => {
-                        let target = deleted.tags.get(&tag).filter(|to| Subject::of_tag(&tag, to).is_some());
-                        roots.extend(target);
-                        tags.extend(target.map(|digest| (tag, *digest, 0)));
-                    }
+                let attachment = match reference {
+                    Reference::Digest(digest) => (None, digest),
+                    Reference::Tag(tag) => match deleted.tags.get(&tag) {
+                        Some(digest) if Subject::of_tag(&tag, digest).is_some() => (Some(tag), *digest),
+                        _ => continue,
+                    },
+                };
+                if !revoked::was_named(view, (&other, &deleted), &attachment)? {
+                    roots.push(attachment.1);
+                    tags.extend(attachment.0.map(|tag| (tag, attachment.1, 0)));
                 }
             }
             let mut parts = deleted.parts_in_repo(view, &other, roots)?;

@@ -73,15 +73,33 @@ async fn a_revoked_attachment_is_restored_only_if_it_is_named() {
 }
 
 #[tokio::test]
+async fn a_signature_that_is_deleted_by_name_after_its_image_is_revoked_too() {
+    let node = Node::start().await;
+    for (repo, signatures, undo) in [("a", "a", "a:v1"), ("b", "b", "b"), ("c", "elsewhere", "c:v1")] {
+        let image = push(&node, repo, repo, None, &["v1"]).await;
+        let signature = push(&node, signatures, "signature", Some(image), &[]).await;
+        for name in [format!("{repo}@{image}"), format!("{signatures}@{signature}")] {
+            assert_eq!(node.ask("DELETE", &format!("images?image={name}")).await.status, 200);
+        }
+        let restored = node.ask("POST", &format!("images/undelete?image={undo}")).await.body;
+        assert_eq!(restored["manifests"], serde_json::json!([image]), "{undo}");
+        assert!(node.metadata.local().manifest(&signatures.parse().unwrap(), &signature).unwrap().is_none());
+    }
+}
+
+#[tokio::test]
 async fn a_repository_that_took_several_batches_to_delete_is_restored_with_all_its_signatures() {
     let node = Node::start().await;
     for at in 0..trow_raft_types::limits::STEP {
         let image = push(&node, "app", &format!("image {at}"), None, &[]).await;
         push(&node, "app", &format!("signature {at}"), Some(image), &[]).await;
     }
+    // This leaves one manifest more than fits into two steps.
+    let image = push(&node, "app", "image 0", None, &[]).await;
+    push(&node, "app", "another signature", Some(image), &[]).await;
     assert_eq!(node.ask("DELETE", "images?image=app").await.body["done"], true);
     let restored = node.ask("POST", "images/undelete?image=app").await.body;
-    assert_eq!(restored["manifests"].as_array().map(Vec::len), Some(2 * trow_raft_types::limits::STEP));
+    assert_eq!(restored["manifests"].as_array().map(Vec::len), Some(2 * trow_raft_types::limits::STEP + 1));
 }
 
 #[tokio::test]

@@ -56,8 +56,8 @@ impl Job<'_> {
         Ok(())
     }
 
-    /// Forgets the attachments that were deleted with a manifest, so that they return with it. Revoked ones, which
-    /// were deleted earlier, stay deleted. This must precede the manifest, because a retry would find that stored.
+    /// Forgets the attachments that were deleted with a manifest, so that they return with it. Revoked ones
+    /// stay deleted. This must precede the manifest, because a retry would find that stored.
     pub(super) async fn forget_attachments(&mut self, subject: Digest) -> Result<(), CopyError> {
         let repo = self.repo;
         let Some(with_subject) = repo.deletion(&Reference::Digest(subject))? else { return Ok(()) };
@@ -73,7 +73,7 @@ impl Job<'_> {
                 }
                 Reference::Digest(_) => seen.subject == Some(subject),
             };
-            if is_attached && seen.deletion.is_some_and(|own| !batches.precedes(&own, &with_subject)) {
+            if is_attached && seen.deletion.is_some_and(|own| !batches.is_revocation(&own, &with_subject)) {
                 self.forget(reference).await?;
             }
         }

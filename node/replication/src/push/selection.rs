@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use trow_api_policy::replication::Rule;
 use trow_api_spec::image::attachment::{Subject, cosign_tags};
 use trow_raft_state::{StateError, View};
+use trow_raft_types::command::REPLICATION_ACTOR;
 use trow_raft_types::{Digest, Reference, RepoKind, RepoName, Tag};
 
-use crate::rule::{ACTOR_PREFIX, RuleHandle};
+use crate::rule::RuleHandle;
 
 /// Returns the repositories that the rule selects.
 pub(super) fn repositories(view: &View, rule: &Rule) -> Result<Vec<RepoName>, StateError> {
@@ -60,7 +61,7 @@ pub(super) fn of(view: &View, handle: &RuleHandle, repo: &RepoName) -> Result<Se
             // A rollback also has the digest that was copied.
             let is_set_here = match &reference {
                 Reference::Tag(tag) => {
-                    view.tag(repo, tag)?.is_some_and(|row| !row.by.starts_with(ACTOR_PREFIX))
+                    view.tag(repo, tag)?.is_some_and(|row| !row.by.starts_with(REPLICATION_ACTOR))
                 }
                 Reference::Digest(_) => false,
             };

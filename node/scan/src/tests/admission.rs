@@ -18,10 +18,10 @@ async fn findings(node: &Node, image: Digest, architecture: Option<&str>) -> Res
         ScanRequirement { severity: Severity::Critical, fixable: true, max_age: Duration::from_secs(3600) };
     let repository = Repository::Local(repo("a/app"));
     match node.scans.look_up(&repository, image, needs, &placement, Purpose::DryRun).await.unwrap() {
+        ScanOutcome::NotScanned(why) | ScanOutcome::Scanned { unscanned: Some(why), .. } => Err(why),
         ScanOutcome::Scanned { reports, .. } => {
             Ok(reports.iter().flat_map(|report| &report.findings).map(|it| it.id.clone()).collect())
         }
-        ScanOutcome::NotScanned(why) => Err(why),
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use prost::Message as _;
+use trow_raft_types::command::{REPLICATION_ACTOR, SYSTEM};
 
 use super::{ManifestRow, Row, TagRow};
 use crate::proto;
@@ -36,8 +37,17 @@ impl DeletionBatches {
     /// The maximum time between two batches of one request, in milliseconds.
     const GAP_MAX: u64 = 60_000;
 
-    /// Returns whether `own` came before `later`, and from another request. A request that names a manifest or a tag
-    /// deletes nothing else, so only a batch can be continued by a later entry.
+    /// Returns whether an attachment was deleted on purpose: by its name, or before its subject by another request.
+    pub fn is_revocation(&self, attachment: &ChangeInfo, subject: &ChangeInfo) -> bool {
+        self.is_by_name(attachment) || self.precedes(attachment, subject)
+    }
+
+    /// Returns whether a client named what it deleted. Such a request deletes no other manifest.
+    pub fn is_by_name(&self, change: &ChangeInfo) -> bool {
+        !self.0.contains(&change.index) && change.by != SYSTEM && !change.by.starts_with(REPLICATION_ACTOR)
+    }
+
+    /// Returns whether `own` came before `later`, and from another request. Only a batch is continued by a later entry.
     pub fn precedes(&self, own: &ChangeInfo, later: &ChangeInfo) -> bool {
         let is_continued = self.0.contains(&own.index)
             && own.by == later.by

@@ -323,13 +323,14 @@ impl Coverage {
         if only_running && self.running == Some(InUseTracking::Stale) {
             return Some("the list of running images is outdated: see `trow cluster status`".to_owned());
         }
-        let unchecked = self.unscanned + self.with_gaps + if only_running { self.hidden_running } else { 0 };
+        let is_partial = self.unscanned + self.with_gaps + self.outdated + self.old_sboms + self.samples > 0
+            || only_running && (self.hidden_running > 0 || !self.knows_all_running);
         let is_stale = self.database.is_some_and(|date| clock::now().saturating_sub(date) > DATABASE_STALE);
-        let why = match unchecked {
+        let why = match (is_partial, is_stale) {
             _ if self.matches > 0 => return None,
-            0 if is_stale => "results are from an outdated database: see `trow scan status`".to_owned(),
-            0 => return None,
-            _ => format!("{} could not be searched in full", pluralize(unchecked, "image")),
+            (true, _) => "not every image was searched in full and with the current database",
+            (false, true) => "the database is outdated: see `trow scan status`",
+            (false, false) => return None,
         };
         Some(format!("nothing matches, but {why}"))
     }
@@ -408,6 +409,7 @@ mod tests {
         let all = Coverage {
             database: Some(clock::now()),
             running: Some(InUseTracking::Fresh),
+            knows_all_running: true,
             ..Coverage::default()
         };
         let outdated = Some(InUseTracking::Stale);
@@ -420,8 +422,10 @@ mod tests {
                 false,
                 Some("database"),
             ),
-            (Coverage { with_gaps: 1, unscanned: 1, ..all.clone() }, false, Some("2 images")),
-            (Coverage { hidden_running: 1, ..all.clone() }, true, Some("1 image")),
+            (Coverage { with_gaps: 1, unscanned: 1, ..all.clone() }, false, Some("not every")),
+            (Coverage { outdated: 1, ..all.clone() }, false, Some("not every")),
+            (Coverage { knows_all_running: false, ..all.clone() }, true, Some("not every")),
+            (Coverage { hidden_running: 1, ..all.clone() }, true, Some("not every")),
             (Coverage { with_gaps: 1, matches: 1, ..all }, false, None),
         ] {
             let why = coverage.why_inconclusive(only_running);

@@ -28,7 +28,7 @@ fn finding(id: &str, severity: Severity, days_ago: Option<u64>) -> Finding {
 
 fn scanned(findings: Vec<Finding>) -> ScanFacts {
     let reports = vec![Arc::new(Report { findings, ..Report::default() })];
-    with_outcome(Fact::Known(ScanOutcome::Scanned { reports, gaps: Vec::new() }))
+    with_outcome(Fact::Known(ScanOutcome::Scanned { reports, gaps: Vec::new(), unscanned: None }))
 }
 
 fn with_outcome(outcome: Fact<ScanOutcome>) -> ScanFacts {
@@ -154,8 +154,19 @@ fn unscanned_decides_for_a_missing_or_unreadable_result() {
 }
 
 #[test]
+fn an_unscanned_platform_does_not_hide_the_findings_of_another() {
+    let mut facts = critical();
+    let Fact::Known(ScanOutcome::Scanned { unscanned, .. }) = &mut facts.outcome else { panic!("{facts:?}") };
+    *unscanned = Some("no result".to_owned());
+    for (fields, denial) in [("", Denial::NotScanned), (", unscanned: warn", Denial::Vulnerable)] {
+        let policy = policy(&format!("vulnerabilities: {{ severity: high{fields} }}"));
+        assert_eq!(decide(&policy, facts.clone()).denial, Some(denial));
+    }
+}
+
+#[test]
 fn a_gap_causes_a_warning() {
-    let outcome = ScanOutcome::Scanned { reports: Vec::new(), gaps: vec![Gap::UnknownOs] };
+    let outcome = ScanOutcome::Scanned { reports: Vec::new(), gaps: vec![Gap::UnknownOs], unscanned: None };
     let decision = decide(&policy("vulnerabilities: { severity: high }"), with_outcome(Fact::Known(outcome)));
     assert_eq!(decision.warnings, ["the vulnerability scan is incomplete: OS packages not checked"]);
 }

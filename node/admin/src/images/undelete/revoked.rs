@@ -1,6 +1,6 @@
 //! Finds the attachments that were deleted on purpose. They are restored only if they are named.
 //!
-//! An attachment is revoked if it was deleted before its subject, unless one request deleted both.
+//! An attachment is revoked if a client deleted it by its name, or if an earlier request deleted it than its subject.
 
 use std::collections::BTreeSet;
 
@@ -16,14 +16,23 @@ pub(super) fn reference((tag, digest): &Attachment) -> Reference {
     tag.clone().map_or(Reference::Digest(*digest), Reference::Tag)
 }
 
-/// Returns whether another request deleted an attachment before `later`.
-pub(super) fn was_deleted_before(
+/// Returns whether an attachment is revoked, given the deletion of its subject.
+pub(super) fn is_revoked(
     view: &View,
     (repo, deleted): (&RepoName, &Deleted),
     attachment: &Attachment,
-    later: &ChangeInfo,
+    subject: &ChangeInfo,
 ) -> Result<bool, StateError> {
-    Ok(deletion(view, repo, attachment)?.is_some_and(|own| deleted.batches.precedes(&own, later)))
+    Ok(deletion(view, repo, attachment)?.is_some_and(|own| deleted.batches.is_revocation(&own, subject)))
+}
+
+/// Returns whether a client deleted an attachment by its name.
+pub(super) fn was_named(
+    view: &View,
+    (repo, deleted): (&RepoName, &Deleted),
+    attachment: &Attachment,
+) -> Result<bool, StateError> {
+    Ok(deletion(view, repo, attachment)?.is_some_and(|own| deleted.batches.is_by_name(&own)))
 }
 
 /// Returns the revoked attachments of a whole repository.
@@ -42,7 +51,7 @@ pub(super) fn in_repository(
         for attachment in attachments {
             let Some(own) = deletion(view, repo, attachment)? else { continue };
             let is_revoked = match &with_subject {
-                Some(subject) => deleted.batches.precedes(&own, &subject.change),
+                Some(subject) => deleted.batches.is_revocation(&own, &subject.change),
                 None if subject.is_in(view, repo)? => true,
                 // The subject is elsewhere, and this repository was not deleted as a whole.
                 None if oldest_remaining < own.index && subject.exists(view)? => true,
