@@ -168,7 +168,10 @@ async fn run() -> Result<()> {
 
     registry.set("policy", &POLICY.replace("grace: 0s", "maxAge: 1ms"), 0).await?;
     fixture.expect_output(1, &format!("policy test {own}"), "from a database that is").await?;
-    registry.set("policy", &POLICY.replace("grace: 0s", "maxAge: 1ms, unscanned: warn"), 0).await?;
-    fixture.expect_output(0, &format!("policy test {own}"), "warning: the image's scan result").await?;
+    let lenient = POLICY.replace("grace: 0s", "maxAge: 1ms, unscanned: warn");
+    registry.set("policy", &lenient, 0).await?;
+    fixture.expect_output(1, &format!("policy test {own}"), LOG4SHELL.id).await?;
+    registry.set("policy", &format!("{lenient}vulnerabilityExceptions: [{package}]"), 0).await?;
+    fixture.expect_output(0, &format!("policy test {own}"), "the image's scan result is from").await?;
     registry.fixture.done()
 }

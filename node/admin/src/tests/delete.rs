@@ -8,7 +8,7 @@ use super::*;
 #[tokio::test]
 async fn a_repository_is_deleted_from_its_last_digest_so_that_no_step_scans_deleted_rows() {
     let (node, mut digests) = (Node::start().await, Vec::new());
-    for number in 0..=STEP {
+    for number in 0..STEP + 2 {
         let text = format!(r#"{{"schemaVersion":2,"manifests":[],"annotations":{{"n":"{number}"}}}}"#);
         let digest = Digest::sha256(text.as_bytes());
         let manifest =
@@ -25,7 +25,7 @@ async fn a_repository_is_deleted_from_its_last_digest_so_that_no_step_scans_dele
     }
     digests.sort();
     let deleted = node.ask("DELETE", "images?image=app").await.body;
-    assert_eq!(deleted["manifests"].as_array().unwrap()[..STEP], digests[1..]);
+    assert_eq!(deleted["manifests"].as_array().unwrap()[..STEP], digests[2..]);
 }
 
 /// Stores an empty index under `tags`, as a referrer of `subject` if there is one.
@@ -90,7 +90,7 @@ async fn a_signature_that_is_deleted_by_name_after_its_image_is_revoked_too() {
 #[tokio::test]
 async fn a_repository_that_took_several_batches_to_delete_is_restored_with_all_its_signatures() {
     let node = Node::start().await;
-    for at in 0..trow_raft_types::limits::STEP {
+    for at in 0..STEP {
         let image = push(&node, "app", &format!("image {at}"), None, &[]).await;
         push(&node, "app", &format!("signature {at}"), Some(image), &[]).await;
     }
@@ -99,7 +99,7 @@ async fn a_repository_that_took_several_batches_to_delete_is_restored_with_all_i
     push(&node, "app", "another signature", Some(image), &[]).await;
     assert_eq!(node.ask("DELETE", "images?image=app").await.body["done"], true);
     let restored = node.ask("POST", "images/undelete?image=app").await.body;
-    assert_eq!(restored["manifests"].as_array().map(Vec::len), Some(2 * trow_raft_types::limits::STEP + 1));
+    assert_eq!(restored["manifests"].as_array().map(Vec::len), Some(2 * STEP + 1));
 }
 
 #[tokio::test]
