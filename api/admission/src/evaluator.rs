@@ -205,9 +205,7 @@ impl ImageEvaluator {
         if !applies || Instant::now() >= context.deadline {
             return None;
         }
-        let pin =
-            self.sources.pin(image, policy, (context.namespace, context.scope), context.deadline).boxed();
-        Some(pin.await?.digest)
+        Some(self.sources.pin(image, context).boxed().await?.digest)
     }
 
     /// Lets `resolves` accept the digest that mutation adds in this namespace, even if pulls of the tag get another.

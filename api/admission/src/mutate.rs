@@ -103,8 +103,7 @@ async fn rewrite(
         };
         return Some(Rewritten { image: image.to_string(), warning: None });
     }
-    let tenant = (context.namespace, context.scope);
-    let pin = judge.sources.pin(&resolved, &context.active.policy, tenant, context.deadline).await?;
+    let pin = judge.sources.pin(&resolved, context).await?;
     image.digest = Some(pin.digest);
     Some(Rewritten { image: image.to_string(), warning: pin.warning })
 }

@@ -10,7 +10,7 @@ mod search;
 mod signers;
 pub mod verifier;
 
+pub(crate) use reader::lacks_signature;
 pub use search::KeylessSignature;
-pub(crate) use signers::is_verified_without_signature;
 pub use signers::verified_signers;
 pub use verifier::{Purpose, Verifier};

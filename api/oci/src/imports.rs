@@ -187,6 +187,18 @@ impl Upstreams for WithImports {
         })
     }
 
+    fn revalidated<'a>(
+        &'a self,
+        name: &'a UpstreamName,
+        tag: &'a Reference,
+        head: bool,
+    ) -> BoxFuture<'a, Result<PulledManifest, PullError>> {
+        match self.find_manifest(name, tag, head) {
+            Ok(Lookup::Absent) => self.cache.revalidated(name, tag, head),
+            _ => self.manifest(name, tag, head),
+        }
+    }
+
     fn look_up<'a>(
         &'a self,
         name: &'a UpstreamName,

@@ -58,6 +58,16 @@ pub trait Upstreams: Send + Sync + 'static {
         head: bool,
     ) -> BoxFuture<'a, Result<PulledManifest, PullError>>;
 
+    /// Like [`Upstreams::manifest`] for a tag, but queries the upstream unless it responded a moment ago.
+    fn revalidated<'a>(
+        &'a self,
+        name: &'a UpstreamName,
+        tag: &'a Reference,
+        head: bool,
+    ) -> BoxFuture<'a, Result<PulledManifest, PullError>> {
+        self.manifest(name, tag, head)
+    }
+
     /// Asks the upstream which digest it has for `reference`, and records that for the minimum release age. A recent
     /// response is reused if it was requested after `not_before`, in milliseconds since the Unix epoch.
     fn look_up<'a>(

@@ -13,7 +13,7 @@ use crate::evaluator::decide_by_names;
 use crate::facts::reference;
 use crate::image_names::ResolvedImage;
 use crate::pinning::{MovableTag, Registration, mutates};
-use crate::signature::is_verified_without_signature;
+use crate::signature::lacks_signature;
 
 /// The maximum number of workloads that a warning names.
 const NAMES_MAX: usize = 20;
@@ -145,12 +145,16 @@ impl Explainer {
             return Ok(false);
         };
         let view = self.evaluator.sources.metadata.local();
-        let needs_signature =
-            decide_by_names(policy, image).1.iter().any(|(_, needs)| needs.needs_signature());
-        match resolve(&view, repo, &reference)? {
-            Some(digest) if needs_signature => is_verified_without_signature(&view, repo, &digest),
-            _ => Ok(false),
+        let Some(digest) = resolve(&view, repo, &reference)? else { return Ok(false) };
+        let mut lacks_one = false;
+        for (_, needs) in decide_by_names(policy, image).1 {
+            let signature = (!needs.signed_by.is_empty()).then_some(None);
+            for attestation in signature.into_iter().chain(needs.attestations.iter().map(|it| Some(&it.kind)))
+            {
+                lacks_one |= lacks_signature(&view, repo, &digest, attestation)?;
+            }
         }
+        Ok(lacks_one && view.verdict(&digest)?.is_some())
     }
 }
 

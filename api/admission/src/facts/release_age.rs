@@ -15,6 +15,7 @@ use trow_raft_state::StateError;
 use trow_raft_types::{Digest, Reference, Tag, clock};
 
 use super::{FactSources, name_too_long};
+use crate::evaluator::ReviewContext;
 use crate::image_names::ResolvedImage;
 use crate::replication::state_failure;
 
@@ -25,9 +26,6 @@ const PULL_WAIT: Duration = Duration::from_millis(2500);
 const LOOKUP_WAIT: Duration = Duration::from_millis(750);
 /// The maximum number of digests that are skipped because they cannot be pulled.
 const SKIPPED_MAX: usize = 2;
-/// How long a pin waits for the upstream's current digest, and for how long the Pods of one rollout share a response.
-const TAG_WAIT: Duration = Duration::from_millis(1500);
-const TAG_REUSE: Duration = Duration::from_secs(2);
 
 /// The digest that mutation adds to a tag.
 pub(crate) struct Pin {
@@ -142,38 +140,34 @@ impl FactSources {
 
     /// Returns the digest that mutation adds to an image's tag in a namespace.
     ///
-    /// A Pod keeps that digest for life, so a cached tag counts only if the upstream cannot be asked or a minimum
-    /// release age holds the tag back anyway.
+    /// A pin is a pull of the tag, so it has the cache's fallbacks for an outage. The Pod keeps the digest for life, so
+    /// that pull ignores the tag's TTL, unless a minimum release age holds the tag back anyway.
     pub(crate) async fn pin(
         &self,
         image: &ResolvedImage,
-        policy: &Policy,
-        (namespace, scope): (&str, &Scope<'_>),
-        deadline: Instant,
+        ReviewContext { active, scope, namespace, object, deadline, .. }: ReviewContext<'_>,
     ) -> Option<Pin> {
-        let mut warning = None;
+        let policy = &*active.policy;
+        let pulls_have_minimum = !policy.release_age_for_pulls(&image.name).is_zero();
         let is_exempt = scope.possible().all(|section| section.release_age(&image.name).is_zero());
-        let has_no_cooldown = scope.enforced_release_age(&image.name).is_zero()
-            && (is_exempt || policy.release_age_for_pulls(&image.name).is_zero());
+        let has_no_cooldown =
+            scope.enforced_release_age(&image.name).is_zero() && (is_exempt || !pulls_have_minimum);
         if let (Some(Repository::Upstream(name)), Some(tag), true) =
             (&image.repository, &image.name.tag, has_no_cooldown)
-            && let tag = Reference::Tag(tag.clone())
-            && imported::find(&self.metadata.local(), name, &tag).ok()?.is_none()
         {
-            let current = self.upstreams.look_up(name, &tag, clock::now().saturating_sub(millis(TAG_REUSE)));
-            match timeout(within(TAG_WAIT, deadline), current).await {
-                Ok(Ok(Some(digest))) => return Some(Pin { digest, warning }),
-                Ok(Ok(None) | Err(PullError::Offline)) => {}
-                _ => {
-                    warning = Some(
-                        "the upstream did not confirm the tag, so the Pod has the digest that Trow last saw",
-                    )
-                }
+            // The kubelet will pull by digest, so only a download of the manifest here caches the tag.
+            let (tag, head) = (Reference::Tag(tag.clone()), !object.kind.is_pod());
+            let pulled = timeout_at(deadline, self.upstreams.revalidated(name, &tag, head)).await.ok()?;
+            if !pulls_have_minimum {
+                let pulled = pulled.ok()?;
+                let is_unconfirmed = pulled.stale.is_some() && !self.upstreams.is_offline(name);
+                let warning = "the upstream did not confirm the tag, so the Pod has the cached digest";
+                return Some(Pin { digest: pulled.digest, warning: is_unconfirmed.then_some(warning) });
             }
         }
         let digest =
             timeout_at(deadline, self.known_digest(image, policy, (namespace, scope), deadline)).await;
-        Some(Pin { digest: digest.ok()?.ok()??, warning })
+        Some(Pin { digest: digest.ok()?.ok()??, warning: None })
     }
 
     /// Returns the digest of an image's tag in a namespace, according to the cache and the recorded releases.

@@ -16,10 +16,11 @@ use trow_api_oci::upstreams::{PullError, Upstreams};
 use trow_api_oci::{Blobs, ByteStream};
 use trow_api_policy::signature::bundle::BUNDLE;
 use trow_api_policy::signature::signed::{Descriptor, SIGNATURES_MAX};
-use trow_api_policy::signature::simple_signing::ARTIFACT;
+use trow_api_policy::signature::simple_signing::{self, ARTIFACT};
+use trow_api_policy::signature::{AttestationType, att_tag};
 use trow_api_spec::UpstreamName;
 use trow_raft_consensus::Metadata;
-use trow_raft_state::StateError;
+use trow_raft_state::{StateError, View};
 use trow_raft_types::limits::MANIFEST_MAX;
 use trow_raft_types::{Digest, Reference, RepoName, Tag};
 
@@ -253,19 +254,52 @@ async fn upstream_manifest(
 /// type is unreliable: it depends on the tool that wrote the list, and cosign 3.0 uses the empty config's
 /// media type. Referrers of other types are therefore sorted last instead of being excluded.
 fn candidates(list: &[Referrer], wanted: &Wanted) -> Vec<Digest> {
-    let says =
-        |one: &Referrer| one.annotations.as_ref().and_then(|annotations| wanted.is_annotated(annotations));
-    let unlikely = |one: &Referrer| match one.artifact_type.as_deref() {
-        _ if says(one) == Some(true) => 0,
-        Some(kind) if ARTIFACT_TYPES.contains(&kind) => 0,
-        None | Some("" | "application/vnd.oci.empty.v1+json") => 1,
-        Some(_) => 2,
-    };
-    let mut candidates: Vec<&Referrer> = list.iter().filter(|one| says(one) != Some(false)).collect();
-    candidates.sort_by_key(|one| unlikely(one));
+    let mut candidates: Vec<&Referrer> =
+        list.iter().filter(|one| one.chance(wanted) != Chance::None).collect();
+    candidates.sort_by_key(|one| one.chance(wanted));
     let mut seen = HashSet::new();
     let digests = candidates.iter().filter_map(|one| one.digest.parse().ok());
     digests.filter(|digest| seen.insert(*digest)).collect()
+}
+
+/// How likely a referrer is to be what a search wants, most likely first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Chance {
+    Likely,
+    Untyped,
+    OtherType,
+    None,
+}
+
+impl Referrer {
+    fn chance(&self, wanted: &Wanted) -> Chance {
+        let says = self.annotations.as_ref().and_then(|annotations| wanted.is_annotated(annotations));
+        match (says, self.artifact_type.as_deref()) {
+            (Some(false), _) => Chance::None,
+            (Some(true), _) => Chance::Likely,
+            (None, Some(kind)) if ARTIFACT_TYPES.contains(&kind) => Chance::Likely,
+            (None, None | Some("" | "application/vnd.oci.empty.v1+json")) => Chance::Untyped,
+            (None, Some(_)) => Chance::OtherType,
+        }
+    }
+}
+
+/// Returns whether a repository has nothing that looks like a signature of the image, or like that `attestation`.
+pub(crate) fn lacks_signature(
+    view: &View,
+    repo: &RepoName,
+    image: &Digest,
+    attestation: Option<&AttestationType>,
+) -> Result<bool, StateError> {
+    let wanted = attestation.cloned().map_or(Wanted::Signatures, Wanted::Attestations);
+    let tag = if attestation.is_some() { att_tag::tag(image) } else { simple_signing::tag(image) };
+    let mut lacks_it = tag.map(|tag| view.tag(repo, &tag)).transpose()?.flatten().is_none();
+    view.referrers(repo, image, None, &mut |_, descriptor| {
+        lacks_it &= serde_json::from_slice::<Referrer>(descriptor)
+            .is_ok_and(|it| it.chance(&wanted) > Chance::Untyped);
+        Ok(lacks_it)
+    })?;
+    Ok(lacks_it)
 }
 
 /// Reads the entire body. Returns `None` if its length is not `size`.

@@ -44,22 +44,8 @@ impl Attachments {
             all += &referrer.to_string();
             Ok(true)
         })?;
-        Ok(Attachments::from_list(&all))
+        Ok(Attachments(format!(" +{}", hash(&all))))
     }
-
-    fn from_list(list: &str) -> Attachments {
-        Attachments(format!(" +{}", hash(list)))
-    }
-}
-
-/// Returns whether a pushed image has a stored result, although its repository has no signature for it.
-pub(crate) fn is_verified_without_signature(
-    view: &View,
-    repo: &RepoName,
-    image: &Digest,
-) -> Result<bool, StateError> {
-    Ok(view.verdict(image)?.is_some()
-        && Attachments::in_repo(view, repo, image)? == Attachments::from_list(""))
 }
 
 /// A key or an identity that a search accepts.

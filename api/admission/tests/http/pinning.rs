@@ -9,7 +9,6 @@ use trow_api_oci::auth::AuthSettings;
 use trow_api_oci::mutating_webhook;
 use trow_api_oci::proxy::fake::Repo;
 use trow_api_oci::registry::storage::fake::FakeBlobs;
-use trow_api_oci::upstreams::PullError;
 use trow_api_oci::workloads::{self, ImageUse, Users};
 use trow_api_policy::image_policy::Policy;
 use trow_api_spec::UpstreamName;
@@ -176,6 +175,10 @@ async fn until_the_upgrade_is_finished_the_new_denials_only_warn_and_the_workloa
     // The previous version admits a copy without the signature, because it stores its results by digest alone.
     let (copy, revision) = ("trow.test/acme/copy:v1", metadata.local().policy_revision().unwrap().unwrap());
     registry.push_image("acme/copy", "v1", "signed").await;
+    let mut sbom = support::image("signed");
+    sbom["artifactType"] = "application/spdx+json".into();
+    sbom["subject"] = support::descriptor(&support::image("signed").to_string(), IMAGE);
+    assert_eq!(registry.put_manifest("acme/copy", "sbom", IMAGE, &sbom.to_string()).await.status(), 201);
     let verdict = Command::PutVerdict { digest: signed.digest, revision, signed_by: vec!["key".to_owned()] };
     metadata.propose("test", verdict).await.unwrap();
     assert_eq!(webhook.validate(&reviews::of_image(copy)).await, None);
@@ -239,25 +242,19 @@ async fn the_other_checks_pin_too_and_only_warn_about_an_unpinned_pod() {
 }
 
 #[tokio::test]
-async fn a_pin_has_the_upstreams_current_digest_or_the_cached_one_with_a_warning() {
+async fn a_pin_comes_with_a_warning_if_the_upstream_has_not_confirmed_the_tag() {
     let registry = Registry::start().await;
     let webhook = Webhook::start(&registry).await;
-    let rule = "{image: '**', require: [resolves], vulnerabilities: {severity: critical, unscanned: warn}}";
-    set_policy(&registry, &format!("version: 1\nallow: [{rule}]")).await;
-    let (cached, new) = (Digest::sha256(b"cached"), Digest::sha256(b"new"));
-    for (current, expected) in [(Ok(new), new), (Err(PullError::Failed), cached)] {
-        let manifests = [("cached", cached), ("new", new)]
-            .map(|(body, digest)| (digest, (IMAGE.to_owned(), body.into())));
-        let tags = [("1".parse().unwrap(), cached)].into();
-        registry.upstreams.put(
-            miner(),
-            Repo { manifests: manifests.into(), tags, current: Some(current), ..Repo::default() },
-        );
+    set_policy(&registry, "version: 1\ndefault: allow\nvulnerabilities: {severity: critical}").await;
+    let digest = Digest::sha256(b"{}");
+    for stale in [None, Some("upstream quay.io: 502".to_owned())] {
+        let manifests = [(digest, (IMAGE.to_owned(), "{}".into()))].into();
+        let tags = [("1".parse().unwrap(), digest)].into();
+        registry.upstreams.put(miner(), Repo { manifests, tags, stale: stale.clone(), ..Repo::default() });
         let (pod, _) = webhook.mutate_at("/pin-image", &reviews::of_image(MINER)).await;
-        assert_eq!(first_image(&pod), format!("{MINER}@{expected}"));
-        assert_eq!(webhook.validate(&reviews::of_pod(&pod)).await, None);
+        assert_eq!(first_image(&pod), format!("{MINER}@{digest}"));
         let response = webhook.ask("/pin-image", &reviews::of_image(MINER)).await;
-        assert_eq!(response["warnings"].to_string().contains("did not confirm"), expected == cached);
+        assert_eq!(response["warnings"].to_string().contains("did not confirm"), stale.is_some());
     }
 }
 

@@ -47,8 +47,6 @@ pub struct Repo {
     pub referrers_by_type: BTreeMap<String, UpstreamList>,
     /// Whether the repository is fetched with credentials.
     pub requires_auth: bool,
-    /// The digest that a lookup of any tag gets from the upstream itself, or its error. `None` means offline.
-    pub current: Option<Result<Digest, PullError>>,
     /// Whether `upstream.deny` names the repository.
     pub is_denylisted: bool,
     /// The reason why responses may be stale, if any.
@@ -89,16 +87,6 @@ impl FakeUpstreams {
 }
 
 impl Upstreams for FakeUpstreams {
-    fn look_up<'a>(
-        &'a self,
-        name: &'a UpstreamName,
-        _: &'a Reference,
-        _: u64,
-    ) -> BoxFuture<'a, Result<Option<Digest>, PullError>> {
-        let current = self.inner.lock().repos.get(name).and_then(|repo| repo.current.clone());
-        Box::pin(std::future::ready(current.unwrap_or(Err(PullError::Offline)).map(Some)))
-    }
-
     fn is_denylisted(&self, name: &UpstreamName) -> bool {
         self.inner.lock().repos.get(name).is_some_and(|repo| repo.is_denylisted)
     }

@@ -15,7 +15,7 @@ mod public_only;
 mod tests;
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prometheus_client::registry::Registry;
@@ -50,6 +50,9 @@ pub(super) use fallback::{has_client_pulled, may_have_bypassed};
 use fetcher::ManifestFetcher;
 pub(super) use fetcher::is_outage;
 
+/// For how long a revalidation reuses the upstream's response, so that the Pods of one rollout share it.
+const REVALIDATION_TTL: Duration = Duration::from_secs(2);
+
 /// The service for upstream manifests. Clones share the same state.
 #[derive(Clone)]
 pub struct Manifests {
@@ -63,6 +66,8 @@ pub struct Manifests {
     meter: ManifestMetrics,
     /// Whether the callers get only the public images of private repositories.
     is_public_only: bool,
+    /// Whether a tag's TTL is [`REVALIDATION_TTL`].
+    revalidates: bool,
 }
 
 /// The dependencies of [`Manifests`].
@@ -131,12 +136,27 @@ impl Manifests {
             checks,
         };
         let usage = UsageRecorder::new(cluster_state);
-        Manifests { registries, ring, peers, local, fetcher, usage, meter, is_public_only: false }
+        Manifests {
+            registries,
+            ring,
+            peers,
+            local,
+            fetcher,
+            usage,
+            meter,
+            is_public_only: false,
+            revalidates: false,
+        }
     }
 
     /// Returns a handle that serves only public manifests, for the repositories to which [`PublicContent::applies`].
     pub fn public_only(&self) -> Manifests {
         Manifests { is_public_only: true, ..self.clone() }
+    }
+
+    /// Returns a handle that queries the upstream for a tag even within its TTL.
+    pub fn revalidating(&self) -> Manifests {
+        Manifests { revalidates: true, ..self.clone() }
     }
 
     /// Marks a cached manifest as public, and returns whether that succeeded.
@@ -230,7 +250,7 @@ impl Manifests {
         let mut failover = Failover::new(&self.ring, &self.registries, name, name.as_stored().to_string());
         loop {
             let Some(node) = failover.next()? else {
-                match self.fetch_here(name, reference, head, self.is_public_only).await {
+                match self.fetch_here(name, reference, head, self.is_public_only, self.revalidates).await {
                     Ok(pulled) => return Ok(pulled),
                     Err(error) => failover.failed_here(error)?,
                 }
@@ -244,8 +264,14 @@ impl Manifests {
             let have = self.cached_digest(name.as_stored(), reference, head)?;
             let (repo, for_user) =
                 (name.as_stored().clone(), !self.is_public_only && self.registries.is_private(name));
-            let question =
-                ManifestRequest { repo, reference: reference.clone().into(), head, have, for_user };
+            let question = ManifestRequest {
+                repo,
+                reference: reference.clone().into(),
+                head,
+                have,
+                for_user,
+                revalidate: self.revalidates,
+            };
             match self.peers.manifest(node, left, &question).await {
                 Ok((told, bytes)) => match self.accept(name, told, bytes, head)? {
                     Some(pulled) => return Ok(pulled),
@@ -262,7 +288,11 @@ impl Manifests {
         reference: &Reference,
         head: bool,
         is_public_only: bool,
+        revalidate: bool,
     ) -> Result<PulledManifest, PullError> {
+        if revalidate {
+            self.fetcher.responses.expire(name.as_stored(), reference, REVALIDATION_TTL);
+        }
         match is_public_only {
             true => Box::pin(self.fetcher.public_manifest(name, reference, head)).await,
             false => self.fetcher.manifest(name, reference, head).await,
@@ -313,12 +343,14 @@ impl Manifests {
 
     /// Serves a peer that considers this node the fetcher. The request is never forwarded.
     pub async fn serve_peer(&self, question: ManifestRequest) -> Result<Vec<u8>, Fault> {
-        let ManifestRequest { repo, reference, head, have, for_user } = question;
+        let ManifestRequest { repo, reference, head, have, for_user, revalidate } = question;
         let name = UpstreamName::from_stored(&repo).ok_or(Fault::Unknown)?;
         let is_public_only = self.fetcher.public.check_peer(&name, for_user)?;
         check_can_fetch(&self.registries, &name)?;
-        let pulled =
-            self.fetch_here(&name, &reference.into(), head, is_public_only).await.map_err(errors::to_peer)?;
+        let pulled = self
+            .fetch_here(&name, &reference.into(), head, is_public_only, revalidate)
+            .await
+            .map_err(errors::to_peer)?;
         let PulledManifest { digest, media_type, size, bytes, index, stale, cooldown } = pulled;
         let bytes = bytes.filter(|_| have != Some(digest));
         let told =

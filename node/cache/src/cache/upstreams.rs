@@ -64,6 +64,18 @@ impl Upstreams for Cache {
         })
     }
 
+    fn revalidated<'a>(
+        &'a self,
+        name: &'a UpstreamName,
+        tag: &'a Reference,
+        head: bool,
+    ) -> BoxFuture<'a, Result<PulledManifest, PullError>> {
+        Box::pin(async move {
+            let cache = Cache { manifests: self.manifests.revalidating().into(), ..self.clone() };
+            cache.manifest(name, tag, head).await
+        })
+    }
+
     fn look_up<'a>(
         &'a self,
         name: &'a UpstreamName,

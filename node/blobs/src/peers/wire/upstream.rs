@@ -38,6 +38,9 @@ pub struct ManifestRequest {
     /// The sender knows that the repository requires authentication. Earlier versions omit this.
     #[serde(default)]
     pub for_user: bool,
+    /// Query the upstream for the tag even within its TTL.
+    #[serde(default)]
+    pub revalidate: bool,
 }
 
 /// A [`Reference`] on the wire.

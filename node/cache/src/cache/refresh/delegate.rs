@@ -27,8 +27,14 @@ impl Delegate {
         if self.ring.other_fetcher(repo.as_str(), &[]).is_some() {
             return;
         }
-        let request =
-            ManifestRequest { repo, reference: reference.clone().into(), head: true, have: None, for_user };
+        let request = ManifestRequest {
+            repo,
+            reference: reference.clone().into(),
+            head: true,
+            have: None,
+            for_user,
+            revalidate: false,
+        };
         let Delegate { ring, peers, .. } = self.clone();
         tokio::spawn(async move {
             let mut skipped = vec![ring.me()];

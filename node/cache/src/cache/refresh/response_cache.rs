@@ -67,6 +67,14 @@ impl ResponseCache {
         });
     }
 
+    /// Forgets the last response for a reference if it has reached `age`, so that the next request queries the upstream.
+    pub fn expire(&self, repo: &RepoName, reference: &Reference, age: Duration) {
+        let now = self.now();
+        self.update(repo, reference, |memory| {
+            memory.last_response.take_if(|last| now.saturating_duration_since(last.requested_at) >= age);
+        });
+    }
+
     /// Forgets all responses if they were evaluated under an earlier revision of the image policy.
     pub fn expire_before(&self, policy: u64) {
         let mut all = self.lock();

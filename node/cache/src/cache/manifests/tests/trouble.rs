@@ -231,6 +231,31 @@ async fn a_peer_that_gives_other_bytes_is_not_believed() {
 }
 
 #[tokio::test]
+async fn a_revalidation_moves_the_cached_tag_within_its_ttl_and_an_outage_does_not_move_it_back() {
+    let world = World::new().await;
+    let (_, other) = world.fetcher("app");
+    let (old, new) = (image(&["old"]), image(&["new"]));
+    let (app, tag) = (name("app"), super::world::named("1"));
+    let revalidated = async || world.node(other).revalidating().manifest(&app, &tag, false).await.unwrap();
+    world.upstream.has("app", "1", &old);
+    assert_eq!(revalidated().await.digest, old.digest);
+    world.recorded("app", "1", &old).await;
+
+    world.upstream.has("app", "1", &new);
+    world.passes(3);
+    assert_eq!(world.get(other, "app", "1").await.unwrap().digest, old.digest);
+    assert_eq!(revalidated().await.digest, new.digest);
+    world.recorded("app", "1", &new).await;
+
+    world.upstream.mood(Mood::Fails(503));
+    world.passes(3);
+    let pulled = revalidated().await;
+    assert!(pulled.stale.is_some());
+    assert_eq!(pulled.digest, world.get(other, "app", "1").await.unwrap().digest);
+    assert_eq!(world.tag("app", "1"), Some(new.digest));
+}
+
+#[tokio::test]
 async fn bytes_that_are_there_already_do_not_travel() {
     let world = World::new().await;
     let (_, other) = world.fetcher("app");
@@ -245,6 +270,7 @@ async fn bytes_that_are_there_already_do_not_travel() {
         head: false,
         have: Some(made.digest),
         for_user: false,
+        revalidate: false,
     };
     let told = world.node(other).serve_peer(question).await.unwrap();
     assert!(told.len() < made.bytes.len() + 300 && told.ends_with(b"\n"));
