@@ -102,7 +102,7 @@ async fn signatures_in_another_repository_are_restored_unless_they_were_revoked_
             fixture.push("signatures", &revoked).await?;
             fixture.expect_exit(0, &format!("delete signatures:{revoked}")).await?;
             fixture.expect_exit(0, &format!("delete shop@{}", image.digest)).await?;
-            fixture.expect_exit(0, &format!("delete signatures@{}", signature.digest)).await?;
+            fixture.expect_exit(0, "delete signatures").await?;
             ensure!(image.push(&fixture.nodes[0], "pushed-later", "1").await?.status == 201);
             let planned = fixture.json("undelete shop --dry-run").await?;
             ensure!(planned["attachments"] == json!([format!("signatures:{signed}")]), "{planned}");
