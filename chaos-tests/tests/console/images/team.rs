@@ -207,7 +207,7 @@ async fn limits() -> Result<()> {
     let post = async |route: &str| send(Method::POST, &format!("/-/trow/v1/{route}")).await;
     let image = bob.image("amd64", "release", &["1", "2"]).await?;
     let revoked = bob.artifact(&image, "application/x-signature", "signature", "revoked").await?;
-    let kept = bob.artifact(&image, "application/spdx+json", "sbom.json", shop::SBOM).await?;
+    let sbom = bob.artifact(&image, "application/spdx+json", "sbom.json", shop::SBOM).await?;
     let unfinished = bob.blob("", "unfinished").await?;
     ensure!(post("quotas/free?repo=home/bob/app").await? == 409, "blobs were freed without a quota");
     set(&fixture, "retention", "limits: [{repos: [home/**], size: 1KiB}]").await?;
@@ -223,7 +223,7 @@ async fn limits() -> Result<()> {
         "a tag adds nothing to the quota"
     );
     fixture.trow(&["delete", &format!("home/bob/app@{}", revoked.digest)]).await?;
-    for manifest in [&kept, &image] {
+    for manifest in [&sbom, &image] {
         ensure!(
             send(Method::DELETE, &format!("/v2/home/bob/app/manifests/{}", manifest.digest)).await? == 202
         );
@@ -231,8 +231,9 @@ async fn limits() -> Result<()> {
     ensure!(post("images/deleted/restore?name=home/bob/app:1").await? == 409);
     set(&fixture, "retention", "").await?;
     ensure!(post("images/deleted/restore?name=home/bob/app:1").await? == 200);
-    for (attachment, status) in [(kept, 200), (revoked, 404)] {
-        ensure!(bob.client.manifest(bob.repo, &attachment.digest.to_string()).await?.status == status);
+    // The image returns without the attachments that were deleted by name.
+    for (manifest, status) in [(image, 200), (sbom, 404), (revoked, 404)] {
+        ensure!(bob.client.manifest(bob.repo, &manifest.digest.to_string()).await?.status == status);
     }
     fixture.cluster.done();
     Ok(())
