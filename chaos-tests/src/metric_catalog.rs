@@ -119,6 +119,7 @@ const WARNINGS: Values = OneOf(&[
     "upstream_credentials_rejected",
     "upstream_rate_limited",
     "upstream_unreachable",
+    "webhook_missing",
 ]);
 const TRAILS: Values = OneOf(&["changes", "requests"]);
 const FATES: Values = OneOf(&["due", "undo", "waiting", "shared"]);

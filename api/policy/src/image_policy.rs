@@ -48,7 +48,7 @@ pub use schema::schema;
 pub use scope::{EffectivePolicy, Scope};
 pub use signers::{Attestation, check_name};
 pub use source_map::SourceMap;
-pub use vulnerabilities::{ScanCheck, ScanFacts, ScanOutcome, ScanRequirement};
+pub use vulnerabilities::{PlatformReport, ScanCheck, ScanFacts, ScanOutcome, ScanRequirement};
 
 use crate::signature::Signer;
 use crate::yaml::{Syntax, parse_document};

@@ -100,8 +100,9 @@ async fn overwritten(kubernetes: Kubernetes) -> Result<()> {
         .kubectl(r#"patch mutatingwebhookconfiguration trow.trow --type=merge -p {"webhooks":[]}"#)
         .await?;
     until("an unpinned Pod is denied", WAIT_LIMIT, async || Ok(!kubernetes.is_admitted(IMAGE).await?))
-        .await
-        .map(drop)
+        .await?;
+    let warning = "mutatingwebhookconfiguration trow.trow was emptied";
+    trow.expect_output("exec trow-0 -- trow cluster status", warning).await.map(drop)
 }
 
 async fn entries(kubernetes: &Kubernetes, kind: &str) -> Result<usize> {

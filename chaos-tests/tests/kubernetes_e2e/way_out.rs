@@ -34,9 +34,14 @@ async fn run(kubernetes: Kubernetes) -> Result<()> {
 
     kubernetes.kubectl(&format!("patch {OBJECT} --type=merge -p {{\"webhooks\":[]}}")).await?;
     trow.expect_output("events --for statefulset/trow", "WebhookMissing").await?;
+    trow.expect_output("exec trow-0 -- trow cluster status", "trow.trow was emptied").await?;
     ensure!(allowed().await?, "the webhook was filled in again unasked");
     kubernetes.kubectl(&format!("annotate {OBJECT} trow.io/webhooks-")).await?;
     until("the webhook is filled in again", WAIT_LIMIT, denied).await?;
+    until("the warning ends", WAIT_LIMIT, async || {
+        Ok(!trow.trow("cluster status --output json").await?.contains("webhook_missing"))
+    })
+    .await?;
 
     kubernetes.kubectl("cordon node-1").await?;
     // Otherwise one of them would keep running for the quorum.

@@ -3,6 +3,8 @@
 use trow_api_policy::image_policy::Policy;
 use trow_raft_state::View;
 
+use crate::Kubernetes;
+
 /// The properties of a policy that affect the Kubernetes integration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PolicyTraits {
@@ -68,6 +70,21 @@ impl Enforcement {
             Enforcement::Pending => None,
             Enforcement::Registered(of) => (*of == revision).then_some(Ok(())),
             Enforcement::Missing(of, why) => (*of == revision).then(|| Err(why.clone())),
+        }
+    }
+}
+
+impl Kubernetes {
+    /// Records whether Kubernetes calls the webhook.
+    pub fn set_enforcement(&self, now: Enforcement) {
+        self.enforcement.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
+    }
+
+    /// On the leader, returns why Kubernetes may not call the webhook although a policy is set.
+    pub fn missing_webhook(&self) -> Option<String> {
+        match &*self.enforcement.borrow() {
+            Enforcement::Missing(_, why) => Some(why.clone()),
+            _ => None,
         }
     }
 }

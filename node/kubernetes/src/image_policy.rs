@@ -47,12 +47,8 @@ pub struct PolicyController(pub Kubernetes);
 
 impl PolicyController {
     /// Syncs the policy from its object while this node is the leader. Never returns.
-    pub async fn run(
-        self,
-        metadata: Metadata,
-        store: impl PolicyStore,
-        mut enforcement: Receiver<Enforcement>,
-    ) {
+    pub async fn run(self, metadata: Metadata, store: impl PolicyStore) {
+        let mut enforcement = self.0.enforcement.subscribe();
         let (mut seen, mut trouble) = (None, FailureLog::default());
         loop {
             if metadata.is_leader() {

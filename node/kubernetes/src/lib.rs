@@ -100,6 +100,8 @@ pub struct Kubernetes {
     declared: Arc<ArcSwapOption<Declared>>,
     /// The reason why this node may not bootstrap a cluster.
     bootstrap_blocker: Arc<ArcSwapOption<String>>,
+    /// Whether Kubernetes calls the webhook, as far as this node has checked that as the leader.
+    enforcement: watch::Sender<Enforcement>,
     /// The labels of namespaces.
     namespaces: Arc<LabelCache>,
     /// The Pod's termination grace period.
@@ -135,6 +137,7 @@ impl Kubernetes {
             scale: watch::Sender::new(None),
             declared: Arc::default(),
             bootstrap_blocker: Arc::default(),
+            enforcement: watch::Sender::new(Enforcement::Pending),
             namespaces: Arc::default(),
             grace_period: match std::env::var(GRACE_PERIOD) {
                 Err(_) => GRACE_PERIOD_OF_EARLIER_CHARTS,

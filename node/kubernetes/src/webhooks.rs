@@ -19,7 +19,6 @@ use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingWebhookConfiguration,
 };
 use serde_json::Value;
-use tokio::sync::watch::Sender;
 use tokio::time::sleep;
 use trow_api_oci::mutating_webhook;
 use trow_raft_consensus::Metadata;
@@ -76,13 +75,13 @@ pub struct WebhookConfigurations(pub Kubernetes);
 
 impl WebhookConfigurations {
     /// Reconciles both configurations while this node is the leader. Never returns.
-    pub async fn run(self, metadata: Metadata, sources: WebhookSources, enforcement: Sender<Enforcement>) {
+    pub async fn run(self, metadata: Metadata, sources: WebhookSources) {
         let (mut objects, mut policy, mut trouble) =
             (Both::default(), PolicyTraitsCache::default(), FailureLog::default());
         loop {
             if !metadata.is_leader() {
                 objects = Both::default();
-                enforcement.send_replace(Enforcement::Pending);
+                self.0.set_enforcement(Enforcement::Pending);
                 // Stopping Trow is the operator's way out of a lost quorum, when there is no leader to do this.
                 if !metadata.leadership().quorum && self.is_shutting_down().await {
                     trouble.record("clear the webhook configurations", &self.clear().await);
@@ -91,7 +90,7 @@ impl WebhookConfigurations {
                 let view = metadata.local();
                 let checked = self.register((&metadata, &view), &sources, &mut policy, &mut objects).await;
                 if let Ok(Some(revision)) = view.policy_revision() {
-                    let known = enforcement.borrow().clone();
+                    let known = self.0.enforcement.borrow().clone();
                     let now = match &checked {
                         Ok(Checked::Current) => Enforcement::Registered(revision),
                         Ok(Checked::Written) => known,
@@ -99,7 +98,7 @@ impl WebhookConfigurations {
                         Err(_) if known == Enforcement::Registered(revision) => known,
                         Ok(Checked::Missing(why)) | Err(why) => Enforcement::Missing(revision, why.clone()),
                     };
-                    enforcement.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
+                    self.0.set_enforcement(now);
                 }
                 trouble.record("register the webhooks", &checked);
             }

@@ -12,7 +12,7 @@ use trow_api_admission::ScanResults;
 use trow_api_admission::signature::Purpose;
 use trow_api_oci::workloads;
 use trow_api_oci::workloads::placement::Placement;
-use trow_api_policy::image_policy::{ScanOutcome, ScanRequirement};
+use trow_api_policy::image_policy::{PlatformReport, ScanOutcome, ScanRequirement};
 use trow_api_policy::retention::running;
 use trow_api_policy::vulnerability::Report;
 use trow_api_spec::Repository;
@@ -23,7 +23,6 @@ use trow_raft_types::{Digest, Reference, RepoName, clock};
 use crate::image::{self, Part, summarize};
 use crate::names::pull_name;
 use crate::queue::{Requester, to_request};
-use crate::records::ScanResult;
 use crate::results::NOT_AN_IMAGE;
 use crate::{ScanError, Scans};
 
@@ -79,8 +78,8 @@ fn for_review(json: &[u8]) -> serde_json::Result<Arc<Report>> {
 struct Selection {
     /// Those that need a recent result.
     parts: Vec<Part>,
-    /// The results of the other platforms on which the Pod can run.
-    further: Vec<ScanResult>,
+    /// The other platforms on which the Pod can run. Their findings count if they have a result.
+    further: Vec<Part>,
     /// The images to scan in order to get the results of `parts`.
     to_scan: Vec<Digest>,
 }
@@ -106,7 +105,7 @@ fn select(
         }
     }
     if parts.iter().any(|part| part.platform.as_ref().is_none_or(may_run)) {
-        return Ok(Selection { parts, further: image::results(view, &others)?, to_scan: vec![image] });
+        return Ok(Selection { parts, further: others, to_scan: vec![image] });
     }
     // The Pod can run only on other platforms, so the usual results say nothing about its image.
     let to_scan = std::iter::once(image).chain(others.iter().map(|part| part.digest)).collect();
@@ -128,10 +127,11 @@ impl Scans {
                 "the image cannot be scanned until it is in this registry".to_owned(),
             ));
         };
-        let (Selection { parts, further, to_scan }, results) = {
+        let (Selection { parts, further, to_scan }, [results, further_results]) = {
             let view = self.parts.metadata.local();
             let selection = select(&view, &repo, digest, &self.parts.settings.platforms, placement)?;
-            let results = image::results(&view, &selection.parts)?;
+            let results =
+                [image::results(&view, &selection.parts)?, image::results(&view, &selection.further)?];
             (selection, results)
         };
         let summary = summarize(&results);
@@ -145,7 +145,7 @@ impl Scans {
             }),
         };
         if purpose == Purpose::Run {
-            self.request_later(&repo, digest, parts)?;
+            self.request_later(&repo, digest, &parts)?;
         }
         let unscanned = problem.map(|problem| {
             let commands =
@@ -153,25 +153,28 @@ impl Scans {
             format!("{problem}: run {}", Vec::from_iter(commands).join(" and "))
         });
 
-        let results = [results, further].concat();
+        let results = [results, further_results].concat();
         let mut reports = Vec::new();
-        for scan in results.iter().filter_map(|result| result.scan.as_ref()) {
+        for (part, result) in parts.iter().chain(&further).zip(&results) {
+            let Some(scan) = &result.scan else { continue };
             if if needs.fixable { scan.fixable } else { scan.counts }.reaches(needs.severity) {
                 let read = self.read_report(&scan.report, &self.review_reader, for_review);
-                reports.push(self.reviews.0.get_or_insert_async(&scan.report, read).await?);
+                let report = self.reviews.0.get_or_insert_async(&scan.report, read).await?;
+                let platform = part.platform.as_ref().filter(|_| results.len() > 1).map(Platform::to_string);
+                reports.push(PlatformReport { platform, report });
             }
         }
         Ok(ScanOutcome::Scanned { reports, gaps: summarize(&results).gaps, unscanned })
     }
 
     /// Requests a scan in the background, unless the results are current. If that fails, the next review tries again.
-    fn request_later(&self, repo: &RepoName, image: Digest, parts: Vec<Part>) -> Result<(), ScanError> {
-        if to_request(&self.parts.metadata.local(), &parts, Requester::Review)?.is_empty() {
+    fn request_later(&self, repo: &RepoName, image: Digest, parts: &[Part]) -> Result<(), ScanError> {
+        if to_request(&self.parts.metadata.local(), parts, Requester::Review)?.is_empty() {
             return Ok(());
         }
         let mut requesting = self.requesting.lock();
         if requesting.len() < REQUESTS_MAX && requesting.insert(image) {
-            let (this, repo) = (self.clone(), repo.clone());
+            let (this, repo, parts) = (self.clone(), repo.clone(), parts.to_vec());
             tokio::spawn(async move {
                 if let Err(cause) = this.request(&repo, &parts, Requester::Review).await {
                     tracing::info!(%repo, digest = %image, %cause, "failed to request scan");

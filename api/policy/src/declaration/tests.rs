@@ -99,6 +99,10 @@ fn what_could_delete_or_leak_by_accident_is_rejected() {
         ("policies: {access: }", "expected a policy"),
         ("policies: {access: ''}", "found nothing"),
         ("policies: {access: {version: 1, rules: [], rules: []}}", "duplicate field"),
+        (
+            "policies: {image: {version: 1, identities: {ci: {subject: a@i.test, issuer: “https://i.test”}}}}",
+            "is not a URL",
+        ),
         ("robots: [{name: a, secretFile: s}]", "expires: is missing"),
         ("robots: [{name: a, secretFile: s, expires: 90d}]", "expected a date"),
         ("robots: [{name: a, secretFile: s, expires: 2030-02-30}]", "expected a date"),

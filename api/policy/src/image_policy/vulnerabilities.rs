@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trow_api_spec::ImageName;
+use trow_api_spec::text::excerpt;
 use trow_raft_types::clock;
 
 use super::decision::Mode;
@@ -57,7 +58,7 @@ pub enum ScanOutcome {
     /// The image can be scanned.
     Scanned {
         /// The reports that have findings that matter.
-        reports: Vec<Arc<Report>>,
+        reports: Vec<PlatformReport>,
         /// The gaps of all platforms.
         gaps: Vec<Gap>,
         /// If a platform lacks a recent result, why, and what to do. The findings that are known still count.
@@ -65,6 +66,15 @@ pub enum ScanOutcome {
     },
     /// There is no usable result. The message says why, and what to do.
     NotScanned(String),
+}
+
+/// The findings of one manifest of an image.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlatformReport {
+    /// The manifest's platform, if the image has several that count.
+    pub platform: Option<String>,
+    /// The findings.
+    pub report: Arc<Report>,
 }
 
 /// The inputs of the `vulnerabilities` condition.
@@ -151,7 +161,7 @@ impl Condition {
 
     fn check_findings<'f>(
         &self,
-        reports: &'f [Arc<Report>],
+        reports: &'f [PlatformReport],
         gaps: &[Gap],
         excepted: &[&Exception],
         now: u64,
@@ -164,11 +174,15 @@ impl Condition {
         let grace_end = |it: &Finding| {
             it.published.filter(|_| !self.grace.is_zero()).map(|at| at.saturating_add(self.grace.as_secs()))
         };
-        let (in_grace, denying): (Vec<&Finding>, Vec<&Finding>) = reports
-            .iter()
-            .flat_map(|report| &report.findings)
-            .filter(matters)
-            .partition(|it| grace_end(it).is_some_and(|end| now < end));
+        let is_in_grace = |it: &&Finding| grace_end(it).is_some_and(|end| now < end);
+        let (mut in_grace, mut denying, mut platforms) = (Vec::new(), Vec::new(), Vec::new());
+        for PlatformReport { platform, report } in reports {
+            let (recent, due): (Vec<_>, Vec<_>) =
+                report.findings.iter().filter(matters).partition(is_in_grace);
+            platforms.extend(platform.as_deref().filter(|_| !due.is_empty()));
+            in_grace.extend(recent);
+            denying.extend(due);
+        }
 
         let mut check = Check::default();
         if let Some(end) = in_grace.iter().filter_map(|it| grace_end(it)).min() {
@@ -177,7 +191,7 @@ impl Condition {
         for exception in excepted {
             if reports
                 .iter()
-                .flat_map(|report| &report.findings)
+                .flat_map(|it| &it.report.findings)
                 .any(|it| it.reaches(severity, fixable) && exception.covers(it))
             {
                 check
@@ -190,8 +204,12 @@ impl Condition {
             check.warnings.push(format!("the vulnerability scan is incomplete: {}", gaps.join(", ")));
         }
         if !denying.is_empty() {
+            let image = match platforms.is_empty() {
+                true => "the image".to_owned(),
+                false => format!("the image for {}", printable(&excerpt(&platforms.join(", ")))),
+            };
             let why = format!(
-                "the image has {}: update the image, or ask the policy's owner for an exception",
+                "{image} has {}: update the image, or ask the policy's owner for an exception",
                 describe(denying.clone())
             );
             (check.denial, check.findings) = (Some((Denial::Vulnerable, why)), denying);
@@ -209,9 +227,12 @@ fn describe(mut findings: Vec<&Finding>) -> String {
         format!("{id} ({severity}, {} {}, {fix})", package.name, package.version)
     });
     let more = (findings.len() > NAMED_MAX).then(|| format!("and {} more", findings.len() - NAMED_MAX));
-    // The text is shown in terminals, by kubectl among others.
-    let printable = |c: char| if c.is_ascii_graphic() || c == ' ' { c } else { '?' };
-    named.chain(more).collect::<Vec<_>>().join(", ").chars().map(printable).collect()
+    printable(&named.chain(more).collect::<Vec<_>>().join(", "))
+}
+
+/// Replaces control characters in text from an image, because kubectl and others show it in terminals.
+fn printable(text: &str) -> String {
+    text.chars().map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' }).collect()
 }
 
 fn date(seconds: u64) -> String {

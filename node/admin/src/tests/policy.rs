@@ -55,3 +55,14 @@ async fn ignored_pullers_need_a_feature_level_at_which_every_node_can_parse_them
     assert_eq!(node.ask("POST", "upgrade/finish").await.status, StatusCode::OK);
     assert_eq!(set().await, StatusCode::OK);
 }
+
+#[tokio::test]
+async fn a_policy_whose_issuer_is_not_a_url_is_not_set() {
+    let node = Node::start().await;
+    let document =
+        format!("{POLICY}identities:\n  ci:\n    subject: a@example.com\n    issuer: “https://i.test”\n");
+    let response = node.send("PUT", "policy", Some(TOKEN), &document).await;
+    assert_eq!(response.status, StatusCode::BAD_REQUEST);
+    assert!(response.body.to_string().contains("is not a URL"), "{}", response.body);
+    assert_eq!(node.metadata.local().policy_revision().unwrap(), None);
+}

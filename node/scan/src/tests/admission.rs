@@ -10,7 +10,7 @@ use trow_api_spec::Repository;
 
 use super::*;
 
-/// Returns the IDs of the findings for a Pod that selects this architecture, or why the image counts as unscanned.
+/// Returns the findings with their platforms for a Pod that selects this architecture, or why the image counts as unscanned.
 async fn findings(node: &Node, image: Digest, architecture: Option<&str>) -> Result<Vec<String>, String> {
     let spec = architecture.map(|it| json!({ "nodeSelector": { "kubernetes.io/arch": it } }));
     let placement = Placement::of(&spec.unwrap_or_default());
@@ -20,7 +20,9 @@ async fn findings(node: &Node, image: Digest, architecture: Option<&str>) -> Res
     match node.scans.look_up(&repository, image, needs, &placement, Purpose::DryRun).await.unwrap() {
         ScanOutcome::NotScanned(why) | ScanOutcome::Scanned { unscanned: Some(why), .. } => Err(why),
         ScanOutcome::Scanned { reports, .. } => {
-            Ok(reports.iter().flat_map(|report| &report.findings).map(|it| it.id.clone()).collect())
+            let findings =
+                reports.iter().flat_map(|of| of.report.findings.iter().map(move |it| (of, &it.id)));
+            Ok(findings.map(|(of, id)| format!("{id} {}", of.platform.as_deref().unwrap_or("any"))).collect())
         }
     }
 }
@@ -38,7 +40,7 @@ async fn findings_count_for_every_scanned_platform_on_which_the_pod_can_run() {
 
     node.scanned(digest(&arm), &["CVE-1"]).await;
     for architecture in [None, Some("arm64")] {
-        assert_eq!(findings(&node, both, architecture).await, Ok(vec!["CVE-1".to_owned()]));
+        assert_eq!(findings(&node, both, architecture).await, Ok(vec!["CVE-1 linux/arm64".to_owned()]));
     }
     assert_eq!(findings(&node, both, Some("amd64")).await, Ok(vec![]));
 }

@@ -53,12 +53,11 @@ pub(super) fn start(
         cluster.peers.clone(),
         content.counts.clone(),
     ));
-    let enforcement =
-        tokio::sync::watch::Sender::new(match (config.webhook.listen, &config.kubernetes.webhooks) {
-            (None, _) => Enforcement::Disabled,
-            (_, None) => Enforcement::Unmanaged,
-            _ => Enforcement::Pending,
-        });
+    kubernetes.set_enforcement(match (config.webhook.listen, &config.kubernetes.webhooks) {
+        (None, _) => Enforcement::Disabled,
+        (_, None) => Enforcement::Unmanaged,
+        _ => Enforcement::Pending,
+    });
     tasks.spawn(PolicyController(kubernetes.clone()).run(
         metadata.clone(),
         ClusterPolicyStore {
@@ -66,7 +65,6 @@ pub(super) fn start(
             explainer: content.explainer.clone(),
             releases: content.release_jobs.clone(),
         },
-        enforcement.subscribe(),
     ));
     tasks.spawn(
         RoleWatch::new(kubernetes.clone(), metadata.clone(), cluster.rules.clone(), config.kubernetes.roles)
@@ -77,7 +75,7 @@ pub(super) fn start(
         let certificate = config.webhook.tls.as_ref().map(|tls| tls.cert.clone());
         let ca_bundle = Box::new(move |view: &View| ca_bundle(&trust, certificate.as_deref(), view));
         let sources = WebhookSources { file, ca_bundle, is_open };
-        tasks.spawn(WebhookConfigurations(kubernetes.clone()).run(metadata.clone(), sources, enforcement));
+        tasks.spawn(WebhookConfigurations(kubernetes.clone()).run(metadata.clone(), sources));
     } else if config.webhook.listen.is_none() {
         tasks.spawn(WebhookConfigurations(kubernetes.clone()).clear_leftovers(metadata.clone()));
     }

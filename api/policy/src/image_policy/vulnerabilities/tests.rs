@@ -27,7 +27,15 @@ fn finding(id: &str, severity: Severity, days_ago: Option<u64>) -> Finding {
 }
 
 fn scanned(findings: Vec<Finding>) -> ScanFacts {
-    let reports = vec![Arc::new(Report { findings, ..Report::default() })];
+    with_reports(vec![report(None, findings)])
+}
+
+fn report(platform: Option<&str>, findings: Vec<Finding>) -> PlatformReport {
+    let report = Arc::new(Report { findings, ..Report::default() });
+    PlatformReport { platform: platform.map(str::to_owned), report }
+}
+
+fn with_reports(reports: Vec<PlatformReport>) -> ScanFacts {
     with_outcome(Fact::Known(ScanOutcome::Scanned { reports, gaps: Vec::new(), unscanned: None }))
 }
 
@@ -46,6 +54,16 @@ fn decide_in(policy: &Policy, namespace: &str, image: &str, scan: ScanFacts) -> 
 
 fn decide(policy: &Policy, scan: ScanFacts) -> Decision {
     decide_in(policy, "shop", IMAGE, scan)
+}
+
+#[test]
+fn a_denial_names_only_the_platforms_whose_findings_cause_it() {
+    let facts = with_reports(vec![
+        report(Some("linux/amd64"), vec![finding("CVE-1", Severity::Critical, Some(1))]),
+        report(Some("linux/arm64"), vec![finding("CVE-2", Severity::Critical, Some(30))]),
+    ]);
+    let why = decide(&policy("vulnerabilities: { severity: critical, grace: 14d }"), facts).why;
+    assert!(why.starts_with("the image for linux/arm64 has CVE-2 "), "{why}");
 }
 
 #[test]

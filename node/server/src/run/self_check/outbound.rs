@@ -43,7 +43,13 @@ pub(in crate::run) struct Outbound {
 impl Outbound {
     /// Returns the current warnings.
     pub(super) fn warnings(&self, is_leader: bool) -> Vec<NodeProblem> {
-        [self.upstreams(), self.services(is_leader)].concat()
+        [self.upstreams(), self.services(is_leader), Vec::from_iter(self.webhook())].concat()
+    }
+
+    fn webhook(&self) -> Option<NodeProblem> {
+        let why = self.kubernetes.as_ref()?.missing_webhook()?;
+        let text = "is the leader, and cannot confirm that Kubernetes calls the admission webhook";
+        Some(warning("webhook_missing", text, &why, "fix that cause, because Pods may be admitted unchecked"))
     }
 
     fn upstreams(&self) -> Vec<NodeProblem> {
